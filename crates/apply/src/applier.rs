@@ -448,9 +448,9 @@ impl Applier {
             }
             Err(err) => panic!("compacting: {err}"),
         };
-        if let CompactionProgress::Finished { revision, hash, rows } = progress {
-            self.space.removed_records += rows;
-            out.compacted.push(Compacted { revision, hash, rows });
+        if let CompactionProgress::Finished { revision, hash, records } = progress {
+            self.space.removed_records += records;
+            out.compacted.push(Compacted { revision, hash, records });
         }
         self.commit_waiters.handle_compaction_progress(progress);
         progress != CompactionProgress::Idle

@@ -10,10 +10,10 @@ use crate::{Applier, Input};
 /// Applies backpressure: releases committed entries only as fast as the applier can free space for
 /// them. Raft bounds the queued bytes.
 ///
-/// The caller passes every input through [`Intake::push`], and calls [`Intake::pop`] after each
-/// input and each tick.
+/// The caller passes every input through [`ApplyQueue::push`], and calls [`ApplyQueue::pop`] after
+/// each input and each tick.
 #[derive(Debug, Default)]
-pub struct Intake {
+pub struct ApplyQueue {
     /// The remainder of a partly released batch of entries.
     current_batch: VecDeque<Entry>,
     /// The inputs that follow them.
@@ -23,7 +23,7 @@ pub struct Intake {
     is_stopping: bool,
 }
 
-impl Intake {
+impl ApplyQueue {
     /// Queues entries, and the inputs that must follow earlier entries. Returns any other input,
     /// which the applier must get at once.
     #[must_use]

@@ -18,7 +18,7 @@ use crate::message::{Alarm, Output};
 use crate::quota;
 use crate::stats::Operations;
 use crate::txn::{self, Step, WriteView};
-use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv, legacy, precautions};
+use crate::{Applier, Outcome, SideEffect, TxnOutcome, compatibility, kv, legacy};
 
 /// `AlarmType` as on the wire.
 pub(crate) const NOSPACE: i32 = pb::AlarmType::Nospace as i32;
@@ -67,7 +67,7 @@ impl Applier {
         } else {
             Vec::new()
         };
-        self.stats.hidden_puts += u64::from(precautions::has_only_nested_puts(&txns));
+        self.stats.hidden_puts += u64::from(compatibility::has_only_nested_puts(&txns));
         let permitted = match self.check_alarms(op, &txns, |alarm| self.is_alarm_enforced(alarm)) {
             Ok(()) => self.check_permissions(request, op, &txns)?,
             rejected => rejected,

@@ -17,6 +17,7 @@ mod applier;
 mod apply_queue;
 mod commit;
 mod compactor;
+pub mod compatibility;
 mod deferred_ranges;
 mod defrag_slots;
 mod defragment;
@@ -28,7 +29,6 @@ mod lease_requests;
 pub mod legacy;
 mod message;
 mod permissions;
-pub mod precautions;
 pub mod quota;
 mod response;
 mod space;
@@ -37,7 +37,7 @@ mod tables;
 mod txn;
 
 pub use applier::{Applier, LearnerSpace, Options, RestoreError, Settings};
-pub use apply_queue::Intake;
+pub use apply_queue::ApplyQueue;
 pub use compactor::AutoCompaction;
 pub use deferred_ranges::UnfinishedReply;
 pub use defrag_slots::{DefragNeed, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
@@ -51,7 +51,8 @@ pub use message::{
 pub use permissions::check_lease;
 pub use response::{delete_response, put_response, response_size, txn_response};
 pub use space::{
-    AlarmWait, DefragRatio, DiskLevel, DiskSpace, Room, SpaceEvent, is_alarm_due, is_refused_early,
+    AlarmWait, DefragRatio, DiskLevel, DiskSpace, SpaceEvent, SpaceUsage, is_alarm_due,
+    is_refused_early,
 };
 pub use stats::{OPS, Stats};
 pub use tables::TablesHash;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::precautions::Draft;
+use crate::compatibility::Draft;
 
 /// An input for the owner of an [`crate::Applier`]. All inputs arrive in one queue.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ pub enum Command {
     DefragmentIfDue,
     /// Hashes the leases, users and roles. The response is [`Answer::Tables`].
     HashTables,
-    /// Runs the [compatibility checks](crate::precautions) for a request. The response is
+    /// Runs the [compatibility checks](crate::compatibility) for a request. The response is
     /// [`Answer::Prepared`].
     Prepare(Box<Draft>),
 }
@@ -127,7 +127,7 @@ pub struct Compacted {
     /// The hash of the compaction, if it is known.
     pub hash: Option<mvcc::KvHash>,
     /// The number of records removed.
-    pub rows: u64,
+    pub records: u64,
 }
 
 /// The batched results of one or more inputs.

@@ -24,7 +24,7 @@ pub use self::disks::DiskLevel;
 use self::disks::{Disks, PeerQuorum};
 pub use self::ratio::DefragRatio;
 pub(crate) use self::revision_times::RevisionTimes;
-pub use self::usage::{DiskSpace, Room};
+pub use self::usage::{DiskSpace, SpaceUsage};
 use crate::SlotAnswer;
 
 /// The size in use, as a percentage of the quota, that triggers a compaction. The leader's
@@ -57,7 +57,7 @@ const PREFIX_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// The inputs of a check.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PolicyInput {
-    pub(crate) usage: Room,
+    pub(crate) usage: SpaceUsage,
     pub(crate) applied_index: u64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
@@ -97,7 +97,7 @@ pub(crate) struct PolicyActions {
     /// Whether to log the other members whose alarms are still active.
     pub(crate) is_reminder_due: bool,
     /// A prefix scan to begin, because the database is nearly full.
-    pub(crate) prefix_scan: Option<mvcc::Census>,
+    pub(crate) prefix_scan: Option<mvcc::PrefixScan>,
 }
 
 /// A change to the member's own NOSPACE alarm.
@@ -126,7 +126,7 @@ pub enum SpaceEvent {
     /// It has free space, but these members' alarms are still active.
     Waiting(Vec<u64>),
     /// The database is nearly full. Contains the sizes of its live keys by prefix.
-    Census(Vec<mvcc::PrefixSize>),
+    PrefixScan(Vec<mvcc::PrefixSize>),
 }
 
 /// The last compaction that this member has proposed.
@@ -417,12 +417,12 @@ impl Policy {
         is_waiting && is_due
     }
 
-    fn prefix_scan(&mut self, now: Duration, input: &PolicyInput) -> Option<mvcc::Census> {
+    fn prefix_scan(&mut self, now: Duration, input: &PolicyInput) -> Option<mvcc::PrefixScan> {
         if !input.usage.is_in_use_at_least(DEFRAG_PERCENT) || now < self.next_prefix_scan {
             return None;
         }
         self.next_prefix_scan = now + PREFIX_SCAN_INTERVAL;
-        Some(mvcc::Census::new(self.baseline_revision, input.usage.in_use / 20))
+        Some(mvcc::PrefixScan::new(self.baseline_revision, input.usage.in_use / 20))
     }
 }
 

@@ -8,13 +8,13 @@ use api::key_value::KeyValueRef;
 use api::request::{PutRequestRef, RangeRequestRef};
 use api::txn::{CommittedOp, CommittedTxn, TXN_DEPTH_MAX};
 use lease::Lessor;
-use mvcc::{KeyMeta, Pinned, RangeArgs, RangeResult, Reader, Row, WriteTxn};
+use mvcc::{KeyMeta, Pinned, RangeArgs, RangeResult, Reader, Record, WriteTxn};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
 use crate::deferred_ranges::DeferredRange;
 use crate::stats::{Operations, needs_prev};
-use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome, kv, precautions};
+use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome, compatibility, kv};
 
 /// The state that compares and ranges read: an unfinished transaction, or the store at one
 /// revision.
@@ -26,7 +26,7 @@ pub(crate) trait View {
     fn range(
         &self,
         args: &RangeArgs<'_>,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<RangeResult, api::Error>;
     /// The metadata of a key, without its record.
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error>;
@@ -50,7 +50,7 @@ impl View for WriteView<'_, '_> {
     fn range(
         &self,
         args: &RangeArgs<'_>,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<RangeResult, api::Error> {
         self.txn.range(args, sink).map_err(kv::read_error)
     }
@@ -79,10 +79,10 @@ impl View for PinnedView<'_> {
     fn range(
         &self,
         args: &RangeArgs<'_>,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<RangeResult, api::Error> {
         // No state depends on this read, so corruption is not fatal here.
-        let to_api_error = |err: mvcc::Error| match err.is_damage() {
+        let to_api_error = |err: mvcc::Error| match err.is_corruption() {
             true => api::Error::Corrupt,
             false => kv::read_error(err),
         };
@@ -212,7 +212,7 @@ pub(crate) fn plan<'a, V: View>(
 ) -> Result<Plan<'a>, api::Error> {
     let mut plan = Plan::default();
     let mut branch_stack = Vec::new();
-    let mut next_txn = txns.get(precautions::client_txn_index(txns));
+    let mut next_txn = txns.get(compatibility::client_txn_index(txns));
     loop {
         if let Some(txn) = next_txn.take() {
             let failed = first_failed_compare(view, &txn.compare)?;

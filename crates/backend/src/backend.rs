@@ -9,7 +9,7 @@ use parking_lot::RwLockWriteGuard;
 use platform::Disk;
 
 use crate::reader::Layers;
-use crate::token_bucket::{SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, TokenBucket};
+use crate::token_bucket::{SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, TokenBucket};
 use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 
 /// A commit rewrites every page from which it deletes a record. A compaction therefore ends its
@@ -303,9 +303,9 @@ impl Backend {
             self.consistent_index.index.saturating_sub(self.frozen_consistent_index.index);
         self.options.small_batches_wait
             && !self.is_expedited
-            && self.pending <= SMALL_BATCH_ROWS
+            && self.pending <= SMALL_BATCH_RECORDS
             && self.pending_bytes <= SMALL_BATCH_BYTES
-            && entries <= SMALL_BATCH_ROWS as u64
+            && entries <= SMALL_BATCH_RECORDS as u64
     }
 
     /// Expedites the open batch: makes it due after the batch interval, however small it is.

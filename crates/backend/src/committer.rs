@@ -38,8 +38,8 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// How many [`bolt::Misshapen`] pages the commit has replaced. Only the first commit to a file
-    /// can find any.
+    /// How many [`bolt::MalformedPage`] pages the commit has replaced. Only the first commit to a
+    /// file can find any.
     #[must_use]
     pub fn reshaped_pages(&self) -> usize {
         self.reshaped_pages
@@ -129,7 +129,7 @@ impl<D: Disk> Committer<D> {
         }
         self.db.set_note(batch.last_request.map(LastRequest::to_note));
         let mut tx = self.db.begin_write()?;
-        let reshaped_pages = tx.misshapen().len();
+        let reshaped_pages = tx.malformed_pages().len();
         for bucket in Bucket::ALL {
             if self.has_buckets && batch.overlay.bucket(bucket).iter_from(b"").next().is_none() {
                 continue;
@@ -152,13 +152,17 @@ impl<D: Disk> Committer<D> {
     /// Adds page checksums if the file has none; see [`bolt::Db::seal`]. No batch may be in
     /// progress. If the disk has no space for that, the file stays as it is: a member that still
     /// starts can be defragmented.
-    pub fn seal(&mut self, backend: &mut Backend, progress: impl FnMut(u64)) -> Result<(), Error> {
+    pub fn add_checksums(
+        &mut self,
+        backend: &mut Backend,
+        progress: impl FnMut(u64),
+    ) -> Result<(), Error> {
         let file = self.view();
         let dir = file.path().parent().unwrap_or(Path::new("."));
         let needed_bytes = file.size() / CHECKSUM_SPACE_DIVISOR + CHECKSUM_SPARE_BYTES;
         let lacks_space = || self.disk.free_bytes(dir).is_some_and(|free| free < needed_bytes);
-        if !file.is_sealed() && !lacks_space() {
-            self.db.seal(progress)?;
+        if !file.has_checksums() && !lacks_space() {
+            self.db.add_checksums(progress)?;
             backend.handle_committed(self.committed(None));
         }
         Ok(())

@@ -60,8 +60,8 @@ impl<D: Disk> Defrag<D> {
         let page_size = old_db.begin_read().page_size();
         let options = bolt::Options { page_size, no_sync: true, ..old_db.options().clone() };
         let mut db = bolt::Db::open(disk.clone(), &path, options)?;
-        if old_db.begin_read().is_sealed() {
-            db.seal(|_| ())?;
+        if old_db.begin_read().has_checksums() {
+            db.add_checksums(|_| ())?;
         }
         let file_to_sync = if old_db.options().no_sync {
             None

@@ -3,7 +3,7 @@
 //!
 //! The apply thread owns the [`Backend`], which accepts writes, and the commit thread owns the
 //! [`Committer`], which writes the database file. Any thread may hold a [`Reader`]. A record
-//! ([`Row`]) is a key-value pair in a bucket, and is opaque to this crate.
+//! ([`Record`]) is a key-value pair in a bucket, and is opaque to this crate.
 //!
 //! ```text
 //! put, delete -> open batch --freeze--> frozen batch --commit--> file
@@ -23,6 +23,7 @@ mod backend;
 mod bucket;
 mod committer;
 mod defrag;
+mod deprecated;
 mod hash;
 mod last_request;
 mod overlay;
@@ -35,16 +36,20 @@ pub use backend::{
     AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
     ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
 };
-pub use bolt::{Hole, Leaves};
+#[deprecated(note = "renamed to `CorruptedPage`")]
+pub use bolt::CorruptedPage as Hole;
+pub use bolt::{CorruptedPage, Leaves};
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use defrag::defrag_space;
 pub use hash::{hash, skip_local};
 pub use last_request::LastRequest;
-pub use reader::{Reader, Row};
-pub use repair::Mender;
+#[deprecated(note = "renamed to `Record`")]
+pub use reader::Record as Row;
+pub use reader::{Reader, Record};
+pub use repair::PageRepairer;
 pub use scrubber::Scrubber;
-pub use token_bucket::{PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, SMALL_BATCH_WAIT};
+pub use token_bucket::{PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, SMALL_BATCH_WAIT};
 
 /// Why an operation failed. All of these errors mean that the file or the disk is broken. The
 /// caller stops the process, except after a failed defragmentation (see [`Committer::defrag`]).

@@ -63,7 +63,7 @@ impl Reader {
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         keys: &[(Bucket, K)],
-        mut visit: impl FnMut(usize, Option<Row<'_>>) -> ControlFlow<()>,
+        mut visit: impl FnMut(usize, Option<Record<'_>>) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let layers = self.layers.read();
         let in_open_batch: Vec<Option<Option<Bytes>>> = if layers.open.is_empty() {
@@ -80,11 +80,11 @@ impl Reader {
         let in_file = immutable.get_many_from_file(keys)?;
         for (index, (bucket, key)) in keys.iter().enumerate() {
             let flow = match (in_open_batch.get(index), in_file.get(index)) {
-                (Some(Some(record)), _) => visit(index, record.as_ref().map(Row::Memory)),
+                (Some(Some(record)), _) => visit(index, record.as_ref().map(Record::Memory)),
                 (_, Some(value)) => {
                     let record = match immutable.get_frozen(*bucket, key.as_ref()) {
                         Some(frozen_record) => frozen_record,
-                        None => value.map(|value| Row::File(value, &immutable.file)),
+                        None => value.map(|value| Record::File(value, &immutable.file)),
                     };
                     visit(index, record)
                 }
@@ -136,7 +136,7 @@ impl Reader {
         let file = self.snapshot();
         let mut readahead = file.readahead(bucket.name());
         self.scan_with(bucket, from, b"", 0, ScanKind::Startup, |key, value| {
-            readahead.next_row();
+            readahead.next_element();
             visit(key, value)
         })
     }
@@ -210,8 +210,8 @@ impl Reader {
 
     /// Whether any read has hit a corrupted page in the current database file.
     #[must_use]
-    pub fn has_met_damage(&self) -> bool {
-        self.file().has_met_damage()
+    pub fn has_met_corruption(&self) -> bool {
+        self.file().has_met_corruption()
     }
 
     /// The transaction that all reads share.
@@ -237,7 +237,7 @@ struct ImmutableLayers {
 
 /// The value of a record, in the place where it is stored.
 #[derive(Clone, Copy, Debug)]
-pub enum Row<'a> {
+pub enum Record<'a> {
     /// On the heap.
     Memory(&'a Bytes),
     /// In the file's memory map, as this transaction sees it.
@@ -261,16 +261,16 @@ impl Layers {
 }
 
 impl ImmutableLayers {
-    fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
+    fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Record<'_>>, Error> {
         if let Some(record) = self.get_frozen(bucket, key) {
             return Ok(record);
         }
-        Ok(self.file.get(bucket.name(), key)?.map(|value| Row::File(value, &self.file)))
+        Ok(self.file.get(bucket.name(), key)?.map(|value| Record::File(value, &self.file)))
     }
 
     /// What the frozen batch says about a record: nothing, that it is deleted, or its value.
-    fn get_frozen(&self, bucket: Bucket, key: &[u8]) -> Option<Option<Row<'_>>> {
-        Some(self.frozen.as_ref()?.bucket(bucket).get(key)?.map(Row::Memory))
+    fn get_frozen(&self, bucket: Bucket, key: &[u8]) -> Option<Option<Record<'_>>> {
+        Some(self.frozen.as_ref()?.bucket(bucket).get(key)?.map(Record::Memory))
     }
 
     /// The values that the file has for `keys`. The list is empty unless there are many keys, and
@@ -289,7 +289,7 @@ impl ImmutableLayers {
     }
 }
 
-impl Row<'_> {
+impl Record<'_> {
     /// Returns the value as owned bytes, copying it if necessary.
     #[must_use]
     pub fn to_owned(&self) -> Bytes {
@@ -309,14 +309,14 @@ impl Row<'_> {
         }
     }
 
-    /// Whether [`Row::lend`] returns memory of the file, which must be dropped soon.
+    /// Whether [`Record::lend`] returns memory of the file, which must be dropped soon.
     #[must_use]
     pub fn is_in_file(&self) -> bool {
         matches!(self, Self::File(..))
     }
 }
 
-impl Deref for Row<'_> {
+impl Deref for Record<'_> {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {

@@ -1,10 +1,10 @@
 //! Repairs corrupted leaf pages with records from other databases. The page checksum verifies the
 //! records, so the source need not be trusted: it may be corrupted elsewhere, lagging or divergent.
 //!
-//! A request contains the bucket and the two key bounds of a [`Hole`]. A response contains
+//! A request contains the bucket and the two key bounds of a [`CorruptedPage`]. A response contains
 //! alternating keys and values. Each field is length-prefixed.
 
-use bolt::{Hole, LEAF_PAGES_MAX, ReadTx};
+use bolt::{CorruptedPage, LEAF_PAGES_MAX, ReadTx};
 use bytes::{BufMut, Bytes};
 
 use crate::{Bucket, Error, Reader};
@@ -17,21 +17,21 @@ const FAILURES_MAX: usize = 64;
 
 /// A page repair in progress, with the corrupted pages of a file.
 #[derive(Debug)]
-pub struct Mender {
+pub struct PageRepairer {
     file: ReadTx,
-    corrupted_pages: Vec<Hole>,
+    corrupted_pages: Vec<CorruptedPage>,
 }
 
-impl Mender {
+impl PageRepairer {
     /// Reads the whole file.
     #[must_use]
     pub fn new(file: ReadTx) -> Self {
-        Self { corrupted_pages: file.holes(), file }
+        Self { corrupted_pages: file.corrupted_pages(), file }
     }
 
     /// The pages that are still corrupted.
     #[must_use]
-    pub fn holes(&self) -> &[Hole] {
+    pub fn corrupted_pages(&self) -> &[CorruptedPage] {
         &self.corrupted_pages
     }
 
@@ -40,7 +40,10 @@ impl Mender {
     ///
     /// # Errors
     /// If the disk fails. The process must stop then.
-    pub fn mend(&mut self, fetch: impl FnMut(Bytes) -> Option<Bytes>) -> Result<Vec<Hole>, Error> {
+    pub fn repair(
+        &mut self,
+        fetch: impl FnMut(Bytes) -> Option<Bytes>,
+    ) -> Result<Vec<CorruptedPage>, Error> {
         let repaired = self.write_pages(fetch)?;
         if !repaired.is_empty() {
             self.sync()?;
@@ -54,17 +57,17 @@ impl Mender {
     /// If the disk fails. The process must stop then, because the error may be that of a commit's
     /// pages.
     pub fn sync(&self) -> Result<(), Error> {
-        Ok(self.file.sync_mended()?)
+        Ok(self.file.sync_repairs()?)
     }
 
-    /// Like [`Mender::mend`], without [`Mender::sync`].
+    /// Like [`PageRepairer::mend`], without [`PageRepairer::sync`].
     ///
     /// # Errors
-    /// If a write fails. Intact pages are unaffected, and a new [`Mender`] can retry.
+    /// If a write fails. Intact pages are unaffected, and a new [`PageRepairer`] can retry.
     pub fn write_pages(
         &mut self,
         mut fetch: impl FnMut(Bytes) -> Option<Bytes>,
-    ) -> Result<Vec<Hole>, Error> {
+    ) -> Result<Vec<CorruptedPage>, Error> {
         let mut repaired = Vec::new();
         let mut pages = std::mem::take(&mut self.corrupted_pages).into_iter();
         while self.corrupted_pages.len() < FAILURES_MAX
@@ -81,7 +84,7 @@ impl Mender {
             };
             let mut fields = fields(&response);
             let records: Vec<_> = std::iter::from_fn(|| fields.next().zip(fields.next())).collect();
-            match self.file.mend(&page, &records)? {
+            match self.file.repair(&page, &records)? {
                 true => repaired.push(page),
                 false => self.corrupted_pages.push(page),
             }
@@ -92,7 +95,7 @@ impl Mender {
 }
 
 impl Reader {
-    /// Serves a [`Mender`]'s request from the database file, with at most one leaf's worth of
+    /// Serves a [`PageRepairer`]'s request from the database file, with at most one leaf's worth of
     /// records. If this database is also corrupted, the response ends at the corruption.
     #[must_use]
     pub fn rows_for(&self, request: &[u8]) -> Bytes {
@@ -125,7 +128,7 @@ impl Reader {
 
 /// `None` for the page that lists the buckets. It points to other pages, so it differs in each
 /// file.
-fn encode_request(page: &Hole) -> Option<Bytes> {
+fn encode_request(page: &CorruptedPage) -> Option<Bytes> {
     let [bucket] = &page.bucket[..] else { return None };
     let mut request = Vec::new();
     for field in [&bucket[..], &page.from, page.to.as_deref().unwrap_or_default()] {

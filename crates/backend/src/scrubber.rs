@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bolt::{Hole, Medium, ReadTx, Scrub};
+use bolt::{CorruptedPage, Medium, ReadTx, Scrub};
 use bytes::{Buf as _, BufMut as _};
 use platform::CachedRead;
 
@@ -81,7 +81,7 @@ pub struct Scrubber {
     /// The store's current revision.
     current_revision: i64,
     /// By bucket and first key.
-    corrupted_pages: BTreeMap<(Vec<Vec<u8>>, Vec<u8>), Hole>,
+    corrupted_pages: BTreeMap<(Vec<Vec<u8>>, Vec<u8>), CorruptedPage>,
     recheck_at: Duration,
     bytes: u64,
     passes: u64,
@@ -162,12 +162,12 @@ impl Scrubber {
         &mut self,
         file: &ReadTx,
         now: Duration,
-        mut on_corruption: impl FnMut(&Hole),
+        mut on_corruption: impl FnMut(&CorruptedPage),
     ) -> Option<CachedRead> {
         if now >= self.recheck_at {
             self.recheck_at = now + RECHECK_INTERVAL;
             while let Some(first) = self.corrupted_pages.first_entry()
-                && Scrub::from_hole(Medium::Disk, first.get()).step(file, 0).is_empty()
+                && Scrub::from_page(Medium::Disk, first.get()).step(file, 0).is_empty()
             {
                 first.remove();
             }
@@ -217,7 +217,7 @@ impl Scrubber {
 
     /// How many pages are known to be corrupted.
     #[must_use]
-    pub fn damaged_pages(&self) -> usize {
+    pub fn corrupted_page_count(&self) -> usize {
         self.corrupted_pages.len()
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub const SMALL_BATCH_WAIT: Duration = Duration::from_secs(5);
 /// A small batch has at most this many records, and covers at most this many entries. A restart
 /// applies them again.
-pub const SMALL_BATCH_ROWS: usize = 128;
+pub const SMALL_BATCH_RECORDS: usize = 128;
 /// Its values have at most this many bytes. Beyond that, they outweigh the other pages of their
 /// commit.
 pub const SMALL_BATCH_BYTES: usize = 64 << 10;

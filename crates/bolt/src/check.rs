@@ -4,7 +4,7 @@ use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
 use crate::page_set::PageSet;
 use crate::pages::Pages;
 use crate::walk::{Visit, Walk};
-use crate::{Damage, Error, ReadTx};
+use crate::{Corruption, Error, ReadTx};
 
 /// The most problems that are reported, as a single corrupted page can cause thousands.
 const PROBLEMS_MAX: usize = 10_000;
@@ -26,7 +26,7 @@ struct Checker<'a> {
     walk: Walk<'a>,
     /// The leaf level of each enclosing bucket, once one of its leaves has been read.
     leaf_levels: Vec<Option<usize>>,
-    problems: Vec<Damage>,
+    problems: Vec<Corruption>,
 }
 
 /// Looks for corruption in a database, as `bbolt check` does: wrong checksums, pages that are
@@ -38,20 +38,20 @@ struct Checker<'a> {
 /// Returns the problems found: an empty list for an intact database. Never fails, whatever the
 /// bytes are.
 #[must_use]
-pub fn check(tx: &ReadTx) -> Vec<Damage> {
+pub fn check(tx: &ReadTx) -> Vec<Corruption> {
     check_scope(tx, Scope::File)
 }
 
 /// Like [`check`], for a part of the database.
 #[must_use]
-pub fn check_scope(tx: &ReadTx, scope: Scope) -> Vec<Damage> {
+pub fn check_scope(tx: &ReadTx, scope: Scope) -> Vec<Corruption> {
     check_with(tx, scope, || {})
 }
 
 /// Like [`check_scope`], and calls `before_page` for each page of the tree. A caller can bound its
 /// memory there, with [`ReadTx::release_pages`].
 #[must_use]
-pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> Vec<Damage> {
+pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> Vec<Corruption> {
     let pages = tx.pages();
     let meta = &pages.meta;
     let page = match scope {
@@ -84,7 +84,7 @@ impl<'a> Checker<'a> {
     fn report(&mut self, page: u64, reason: impl Into<String>) {
         if self.problems.len() < PROBLEMS_MAX {
             let path = self.pages.path.to_path_buf();
-            self.problems.push(Damage { path, page, what: reason.into() });
+            self.problems.push(Corruption { path, page, what: reason.into() });
         }
     }
 

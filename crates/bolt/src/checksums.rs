@@ -24,9 +24,9 @@ impl<D: Disk> Db<D> {
     ///
     /// # Errors
     /// As a commit. If the tree is corrupted or its keys are out of order, nothing is written.
-    pub fn seal(&mut self, mut progress: impl FnMut(u64)) -> Result<(), Error> {
+    pub fn add_checksums(&mut self, mut progress: impl FnMut(u64)) -> Result<(), Error> {
         let tx = self.begin_read();
-        if tx.is_sealed() {
+        if tx.has_checksums() {
             return Ok(());
         }
         let pages = tx.pages();

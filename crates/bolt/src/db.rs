@@ -17,7 +17,7 @@ use crate::pages::{Extent, Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
 use crate::shape::scan_tree;
 use crate::write::WriteTx;
-use crate::{Error, Leaves, Misshapen};
+use crate::{Error, Leaves, MalformedPage};
 
 /// The number of pages in a new file.
 const INITIAL_PAGES: u64 = 4;
@@ -62,7 +62,7 @@ pub struct Db<D: Disk> {
     /// The free pages, which the first write transaction finds.
     freelist: Option<Freelist>,
     /// The pages that the freelist scan found unsafe for bbolt. The next commit rewrites them.
-    pub(crate) misshapen: Vec<Misshapen>,
+    pub(crate) malformed: Vec<MalformedPage>,
     /// The buffer for the pages of a commit, which the next commit reuses.
     buffer: PageBuffer,
     /// Set while a commit or a rename is in progress; stays set if it fails.
@@ -110,7 +110,7 @@ impl<D: Disk> Db<D> {
             reader_count: Arc::new(()),
             snapshots: vec![Arc::new(Snapshot::new(pages))],
             freelist: None,
-            misshapen: Vec::new(),
+            malformed: Vec::new(),
             buffer: PageBuffer::default(),
             failed: false,
             note: None,
@@ -137,16 +137,16 @@ impl<D: Disk> Db<D> {
     fn load_freelist(&mut self, verified_leaves: Option<&Leaves>) -> Result<&mut Freelist, Error> {
         if self.freelist.is_none() {
             let pages = &self.latest_snapshot().pages;
-            let (used_pages, misshapen) = scan_tree(pages, verified_leaves)?;
+            let (used_pages, malformed) = scan_tree(pages, verified_leaves)?;
             self.freelist = Some(Freelist::from_used_pages(&used_pages, pages.meta.high_water));
-            self.misshapen = misshapen;
+            self.malformed = malformed;
         }
         Ok(self.freelist.as_mut().expect("set above"))
     }
 
     /// Begins the transaction that can change the database. The first one after opening walks the
     /// whole tree to find the free pages, and fails if the tree is corrupted. Its commit rewrites
-    /// the [`Misshapen`] pages.
+    /// the [`MalformedPage`] pages.
     pub fn begin_write(&mut self) -> Result<WriteTx<'_, D>, Error> {
         if self.failed {
             return Err(Error::Failed(self.path.to_path_buf()));
@@ -353,7 +353,7 @@ pub fn open_read_only<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
 }
 
 /// Like [`open_read_only`], for [`ReadTx::mend`]. The file stays locked against readers, too.
-pub fn open_to_mend<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
+pub fn open_for_repair<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
     read_file(open_locked(disk, path, Open::ReadWrite)?, path)
 }
 

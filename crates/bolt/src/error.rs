@@ -19,7 +19,7 @@ pub enum Error {
     },
     /// The file is corrupted.
     #[error(transparent)]
-    Damaged(Box<Damage>),
+    Damaged(Box<Corruption>),
     /// Another process, or another handle of this one, has the file open.
     #[error("{}: the database is in use", .0.display())]
     Locked(PathBuf),
@@ -43,7 +43,7 @@ pub enum Error {
 /// Where a file is corrupted, and how.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: page {page}: {what}", path.display())]
-pub struct Damage {
+pub struct Corruption {
     /// The file.
     pub path: PathBuf,
     /// The corrupted page.
@@ -60,15 +60,15 @@ impl Error {
 
     /// Converts this error into a corruption report. An error of another kind is attributed to
     /// `page`.
-    pub(crate) fn into_corruption(self, path: &Path, page: u64) -> Damage {
+    pub(crate) fn into_corruption(self, path: &Path, page: u64) -> Corruption {
         match self {
             Self::Damaged(corruption) => *corruption,
-            other => Damage { path: path.to_owned(), page, what: other.to_string() },
+            other => Corruption { path: path.to_owned(), page, what: other.to_string() },
         }
     }
 
     #[cold]
     pub(crate) fn corrupted(path: &Path, page: u64, reason: impl Into<String>) -> Self {
-        Self::Damaged(Box::new(Damage { path: path.to_owned(), page, what: reason.into() }))
+        Self::Damaged(Box::new(Corruption { path: path.to_owned(), page, what: reason.into() }))
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn find_many<'a, 'k>(
         for (page, keys) in level.drain(..) {
             let result = match page.is_leaf() {
                 true => read_leaf(page, keys, &mut values),
-                false => distribute(page, pages.meta.is_sealed(), keys, &mut children),
+                false => distribute(page, pages.meta.has_checksums(), keys, &mut children),
             };
             result.ok_or_else(|| pages.corrupted(page.id, "a row lies outside the page"))?;
         }

@@ -79,7 +79,7 @@ impl Image {
             let corrupted_pages = self.scrub.step_with(&self.tx, STEP_BYTES, &mut self.bulk);
             if let Some(page) = corrupted_pages.into_iter().next() {
                 // A retry must hit the same corruption.
-                self.scrub = Scrub::from_hole(Medium::Map, &page);
+                self.scrub = Scrub::from_page(Medium::Map, &page);
                 return Err(Error::Damaged(Box::new(page.damage)));
             }
         }

@@ -18,7 +18,8 @@
 //! removes the trailer, and the stale checksums are then ignored.
 //!
 //! ```text
-//! seal    twice: checksum of the root page u32 | lower half of the meta page's FNV-1a u32 | CRC-32C of these two u32
+//! seal    twice: checksum of the root page u32 | lower half of the meta page's FNV-1a u32 |
+//! CRC-32C of these two u32
 //! ```
 //!
 //! A [`Note`] may follow the seal. bbolt's first commit removes that, too.
@@ -167,7 +168,7 @@ pub(crate) struct Page<'a> {
 
 /// An element of a leaf.
 #[derive(Clone, Copy, Debug)]
-pub struct LeafRow<'a> {
+pub struct LeafElement<'a> {
     /// Whether the value is a bucket, which begins with a [`BucketHeader`].
     pub bucket: bool,
     /// The key, or the name of the bucket.
@@ -342,7 +343,7 @@ impl Meta {
         Ok(self)
     }
 
-    pub(crate) fn is_sealed(&self) -> bool {
+    pub(crate) fn has_checksums(&self) -> bool {
         self.root.root.checksum.is_some()
     }
 
@@ -521,7 +522,7 @@ impl<'a> Page<'a> {
     }
 
     /// The `index`-th element of a leaf.
-    pub(crate) fn leaf_element(&self, index: usize) -> Option<LeafRow<'a>> {
+    pub(crate) fn leaf_element(&self, index: usize) -> Option<LeafElement<'a>> {
         let offset = PAGE_HEADER_BYTES + index * ELEMENT_HEADER_BYTES;
         let element = self.bytes.get(offset..)?;
         let start = u32_at(element, 4)? as usize;
@@ -532,11 +533,11 @@ impl<'a> Page<'a> {
         }
         let (key, rest) = element.get(start..)?.split_at_checked(key_len)?;
         let bucket = u32_at(element, 0)? & BUCKET_LEAF_FLAG != 0;
-        Some(LeafRow { bucket, key, value: rest.get(..value_len)? })
+        Some(LeafElement { bucket, key, value: rest.get(..value_len)? })
     }
 
     /// The elements of a leaf, without those that cannot be read.
-    pub(crate) fn readable_elements(self) -> impl Iterator<Item = LeafRow<'a>> {
+    pub(crate) fn readable_elements(self) -> impl Iterator<Item = LeafElement<'a>> {
         (0..self.count()).filter_map(move |index| self.leaf_element(index))
     }
 

@@ -20,8 +20,8 @@
 //! write transaction rebuilds it by walking the tree, also in a file that has such a list. That
 //! walk also protects the writer from a corrupted tree, as it fails if a page is used twice.
 //! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified. The
-//! walk also finds the [`Misshapen`] pages, which bbolt cannot modify safely, and the first commit
-//! replaces them.
+//! walk also finds the [`MalformedPage`] pages, which bbolt cannot modify safely, and the first
+//! commit replaces them.
 //!
 //! [`Db::seal`] adds page checksums. Each is stored in the parent's pointer, so it also detects
 //! lost and misdirected writes. bbolt still opens such a file. [`Scrub`] verifies cold pages, and
@@ -44,6 +44,7 @@ mod checksums;
 mod compact;
 mod cursor;
 mod db;
+mod deprecated;
 mod error;
 mod find_many;
 mod freelist;
@@ -70,8 +71,10 @@ mod write;
 pub use check::{Scope, check, check_scope, check_with};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
-pub use db::{Db, Options, open_locked, open_read_only, open_to_mend, read_file};
-pub use error::{Damage, Error};
+pub use db::{Db, Options, open_for_repair, open_locked, open_read_only, read_file};
+#[deprecated(note = "renamed to `Corruption`")]
+pub use error::Corruption as Damage;
+pub use error::{Corruption, Error};
 pub use freelist::free_pages;
 pub use image::Image;
 pub use layout::Note;
@@ -79,8 +82,10 @@ pub use leaves::Leaves;
 pub use read::{Bucket, ReadTx};
 pub use readahead::Readahead;
 pub use repair::LEAF_PAGES_MAX;
-pub use scrub::{Hole, Medium, Scrub};
-pub use shape::{Misshapen, misshapen_pages};
+#[deprecated(note = "renamed to `CorruptedPage`")]
+pub use scrub::CorruptedPage as Hole;
+pub use scrub::{CorruptedPage, Medium, Scrub};
+pub use shape::{MalformedPage, malformed_pages};
 pub use stats::{BucketStats, PageStats, Stats, stats};
 pub use write::{BucketMut, WriteTx};
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use platform::{CachedRead, File, Map};
 
 use crate::Error;
-use crate::layout::{FLAG_BRANCH, LeafRow, Meta, Page, PageHeader, Pointer, StoredBucket};
+use crate::layout::{FLAG_BRANCH, LeafElement, Meta, Page, PageHeader, Pointer, StoredBucket};
 
 /// The maximum number of top-level buckets whose root is cached, and the maximum size at which the
 /// file's root is cached.
@@ -112,7 +112,7 @@ impl Pages {
     pub(crate) fn with_meta(mut self, meta: Meta) -> Self {
         self.meta = meta;
         // A corrupted root gets no copy, and so the lookups that need it report it.
-        let roots = if meta.is_sealed() { self.cache_roots() } else { None };
+        let roots = if meta.has_checksums() { self.cache_roots() } else { None };
         self.cached_roots = roots.unwrap_or_default().into();
         self
     }
@@ -253,7 +253,8 @@ impl Pages {
         page: Page<'a>,
         index: usize,
     ) -> Result<(&'a [u8], Pointer), Error> {
-        page.child(index, self.meta.is_sealed()).ok_or_else(|| self.invalid_element(page.id, index))
+        page.child(index, self.meta.has_checksums())
+            .ok_or_else(|| self.invalid_element(page.id, index))
     }
 
     /// Reads the beginning of each page, with nothing in between, so that the CPU waits for many of
@@ -285,7 +286,7 @@ impl Pages {
         &self,
         page: Page<'a>,
         index: usize,
-    ) -> Result<LeafRow<'a>, Error> {
+    ) -> Result<LeafElement<'a>, Error> {
         page.leaf_element(index).ok_or_else(|| self.invalid_element(page.id, index))
     }
 
@@ -294,7 +295,7 @@ impl Pages {
         &'a self,
         mut page: Page<'a>,
         key: &[u8],
-    ) -> Result<Option<LeafRow<'a>>, Error> {
+    ) -> Result<Option<LeafElement<'a>>, Error> {
         for _ in 0..DEPTH_MAX {
             let corruption_error = || self.corrupted(page.id, "a row lies outside the page");
             if page.is_leaf() {
@@ -312,7 +313,7 @@ impl Pages {
 
     /// Reads the value of a bucket's element, which is on `page`.
     pub(crate) fn stored_bucket(&self, page: u64, value: &[u8]) -> Result<StoredBucket, Error> {
-        StoredBucket::decode(value, self.meta.is_sealed())
+        StoredBucket::decode(value, self.meta.has_checksums())
             .ok_or_else(|| self.corrupted(page, "bucket is cut short"))
     }
 }

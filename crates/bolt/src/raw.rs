@@ -10,7 +10,9 @@ use platform::{Disk, File, Open};
 
 use crate::Error;
 use crate::db::{open_locked, read_meta};
-pub use crate::layout::{BucketHeader, FREELIST_NONE, InvalidMeta, LeafRow, PageHeader, RawMeta};
+pub use crate::layout::{
+    BucketHeader, FREELIST_NONE, InvalidMeta, LeafElement, PageHeader, RawMeta,
+};
 use crate::layout::{
     FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
     PAGE_HEADER_BYTES, Page, freelist_ids,
@@ -36,7 +38,7 @@ pub enum PageError {
     },
     /// The element with this index is corrupted.
     #[error("row {0} lies outside the page")]
-    Row(usize),
+    Element(usize),
     /// The contents don't agree with the header.
     #[error("{0}")]
     Malformed(&'static str),
@@ -187,17 +189,17 @@ impl<'a> RawPage<'a> {
     }
 
     /// The elements of a leaf. Each one can be corrupted on its own.
-    pub fn leaf_rows(
+    pub fn leaf_elements(
         self,
-    ) -> Result<impl Iterator<Item = Result<LeafRow<'a>, PageError>>, PageError> {
+    ) -> Result<impl Iterator<Item = Result<LeafElement<'a>, PageError>>, PageError> {
         let page = self.as_page()?;
         Ok((0..page.count())
-            .map(move |index| page.leaf_element(index).ok_or(PageError::Row(index))))
+            .map(move |index| page.leaf_element(index).ok_or(PageError::Element(index))))
     }
 
     /// The key and the child page of an element of a branch.
-    pub fn branch_row(&self, index: usize) -> Result<(&'a [u8], u64), PageError> {
-        self.as_page()?.branch_element(index).ok_or(PageError::Row(index))
+    pub fn branch_element(&self, index: usize) -> Result<(&'a [u8], u64), PageError> {
+        self.as_page()?.branch_element(index).ok_or(PageError::Element(index))
     }
 
     /// The IDs in a freelist.

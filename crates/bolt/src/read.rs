@@ -130,8 +130,8 @@ impl ReadTx {
 
     /// Whether the pages have checksums, see [`Db::seal`](crate::Db::seal).
     #[must_use]
-    pub fn is_sealed(&self) -> bool {
-        self.pages().meta.is_sealed()
+    pub fn has_checksums(&self) -> bool {
+        self.pages().meta.has_checksums()
     }
 
     /// The user metadata of this commit, see [`Db::set_note`](crate::Db::set_note).
@@ -141,14 +141,14 @@ impl ReadTx {
     }
 
     /// Clears the corruption flag after a repair.
-    pub fn forget_damage(&self) {
+    pub fn forget_corruption(&self) {
         self.pages().saw_corruption.store(false, Ordering::Relaxed);
     }
 
     /// Whether any transaction has hit a corrupted page since the file was opened, or since
-    /// [`ReadTx::forget_damage`].
+    /// [`ReadTx::forget_corruption`].
     #[must_use]
-    pub fn has_met_damage(&self) -> bool {
+    pub fn has_met_corruption(&self) -> bool {
         self.pages().saw_corruption.load(Ordering::Relaxed)
     }
 

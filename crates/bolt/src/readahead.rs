@@ -41,7 +41,7 @@ impl ReadTx {
         let levels = vec![Vec::from_iter(root).into_iter()];
         let mut readahead =
             Readahead { pages, levels, remaining_pages: pages.meta.high_water, elements_ahead: 0 };
-        readahead.next_row();
+        readahead.next_element();
         readahead
     }
 }
@@ -49,7 +49,7 @@ impl ReadTx {
 impl Readahead<'_> {
     /// Records that the scan has reached its next element.
     #[inline]
-    pub fn next_row(&mut self) {
+    pub fn next_element(&mut self) {
         // A cursor looks at the element after its current one.
         while self.elements_ahead <= 1 && !self.levels.is_empty() {
             if self.visit_batch().is_none() {
@@ -211,7 +211,7 @@ mod tests {
                     && is_prefetched(&element.value[element.value.len() - 1..])
             );
             assert!(element.value.chunks(4096).all(is_prefetched));
-            readahead.next_row();
+            readahead.next_element();
         }
     }
 }

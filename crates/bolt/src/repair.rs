@@ -6,7 +6,7 @@
 use crate::layout::Pointer;
 use crate::node::Node;
 use crate::spill::encode;
-use crate::{Error, Hole, ReadTx};
+use crate::{CorruptedPage, Error, ReadTx};
 
 /// The most pages that the elements of a leaf fill, if an element that is longer than a page counts
 /// as one. bbolt leaves up to five long elements together, and we put short ones into the space
@@ -19,7 +19,7 @@ impl ReadTx {
     ///
     /// # Errors
     /// As [`ReadTx::mend`].
-    pub fn mend_from_cache(&self, page: &Hole) -> Result<bool, Error> {
+    pub fn repair_from_cache(&self, page: &CorruptedPage) -> Result<bool, Error> {
         match self.pages().raw(page.pointer) {
             Ok((_, cached)) => self.write_if_checksum_matches(page, &Vec::from(cached)),
             Err(_) => Ok(false),
@@ -28,7 +28,7 @@ impl ReadTx {
 
     /// Repairs a leaf, given the elements that another database has in the page's key range.
     /// Returns whether they were the right ones. At the end of a bucket, later elements may follow
-    /// them. The page is durable after [`ReadTx::sync_mended`].
+    /// them. The page is durable after [`ReadTx::sync_repairs`].
     ///
     /// # Errors
     /// If the disk fails, or the file was opened only for reading.
@@ -36,7 +36,7 @@ impl ReadTx {
     /// # Panics
     /// If `page` was found by another transaction. Only a live transaction keeps the page from
     /// being reused.
-    pub fn mend(&self, page: &Hole, elements: &[(&[u8], &[u8])]) -> Result<bool, Error> {
+    pub fn repair(&self, page: &CorruptedPage, elements: &[(&[u8], &[u8])]) -> Result<bool, Error> {
         let page_size = self.page_size() as usize;
         let mut leaf = Node::empty_leaf();
         let mut total_bytes = 0;
@@ -63,11 +63,11 @@ impl ReadTx {
     ///
     /// # Errors
     /// If the disk fails. The process must stop then, as after a failed commit.
-    pub fn sync_mended(&self) -> Result<(), Error> {
+    pub fn sync_repairs(&self) -> Result<(), Error> {
         self.pages().source.sync_data().map_err(Error::disk("sync", self.path()))
     }
 
-    fn write_if_checksum_matches(&self, page: &Hole, bytes: &[u8]) -> Result<bool, Error> {
+    fn write_if_checksum_matches(&self, page: &CorruptedPage, bytes: &[u8]) -> Result<bool, Error> {
         assert_eq!(page.txid, self.txid(), "a hole is mended in the transaction that found it");
         let offset = page.pointer.id.saturating_mul(self.page_size().into());
         let is_in_bounds = offset.saturating_add(bytes.len() as u64) <= self.size();

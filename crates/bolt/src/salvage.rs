@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use platform::Disk;
 
 use self::descent::{Contents, Descent, Tree};
-use crate::layout::{LeafRow, Page, Pointer};
+use crate::layout::{LeafElement, Page, Pointer};
 use crate::raw::RawFile;
 use crate::{BucketMut, Db, Error, WriteTx};
 
@@ -33,7 +33,7 @@ const TX_BYTES_MAX: usize = 16 << 20;
 const CANDIDATE_ROOTS_MAX: usize = 8;
 
 /// A key and its value.
-pub type Row = (Vec<u8>, Vec<u8>);
+pub type KeyValue = (Vec<u8>, Vec<u8>);
 
 /// Application-specific knowledge about a file's elements. The default methods assume nothing.
 pub trait Schema {
@@ -48,7 +48,7 @@ pub trait Schema {
     }
 
     /// Candidate reconstructions of a rejected element, in key order.
-    fn guesses(&self, _bucket: &[u8], _key: &[u8], _value: &[u8]) -> Vec<Row> {
+    fn guesses(&self, _bucket: &[u8], _key: &[u8], _value: &[u8]) -> Vec<KeyValue> {
         Vec::new()
     }
 
@@ -86,7 +86,7 @@ pub struct Loss {
     /// bucket.
     pub between: [Option<Vec<u8>>; 2],
     /// The suspect elements, which are copied from the corrupted pages.
-    pub doubtful: Vec<Row>,
+    pub doubtful: Vec<KeyValue>,
     /// The keys of the elements that are copied from unused pages or from an earlier state. They
     /// may have been deleted since.
     pub found: Vec<Vec<u8>>,
@@ -171,14 +171,14 @@ impl<'a> Salvage<'a> {
         let bucket = self.buckets().iter().find(|candidate| candidate.path() == [bucket])?;
         match bucket.recovered_elements.get(key) {
             Some(value) => Some(&**value),
-            None => bucket.rows().find(|(other, _)| *other == key).map(|(_, value)| value),
+            None => bucket.elements().find(|(other, _)| *other == key).map(|(_, value)| value),
         }
     }
 
     /// Whether any element can be copied.
     #[must_use]
-    pub fn has_rows(&self) -> bool {
-        self.buckets().iter().any(|bucket| bucket.rows().next().is_some())
+    pub fn has_elements(&self) -> bool {
+        self.buckets().iter().any(|bucket| bucket.elements().next().is_some())
     }
 
     /// The key ranges with missing or suspect elements.
@@ -198,7 +198,7 @@ impl<'a> Salvage<'a> {
     pub fn write<D: Disk>(&self, dst: &mut Db<D>, fill_percent: f64) -> Result<u64, Error> {
         let mut count = 0;
         for source in self.buckets() {
-            let mut elements = source.rows();
+            let mut elements = source.elements();
             let mut is_done = false;
             while !is_done {
                 let mut tx = dst.begin_write()?;
@@ -247,7 +247,8 @@ impl<'a> Salvage<'a> {
                 let last_key = contents.elements().last().map(|element| element.key);
                 last_keys.insert(&contents.path, last_key);
             }
-            for LeafRow { key, value, .. } in contents.elements().filter(|element| !element.bucket)
+            for LeafElement { key, value, .. } in
+                contents.elements().filter(|element| !element.bucket)
             {
                 bucket.recover_into_gap(key, || (key.to_vec().into(), value.to_vec().into()));
             }
@@ -289,7 +290,7 @@ impl<'a> SalvagedBucket<'a> {
 
     /// The keys and values. Those of intact leaves come first, so that an element with a corrupted
     /// key cannot take the place of one.
-    pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub fn elements(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let intact = self
             .contents
             .elements()

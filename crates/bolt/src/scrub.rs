@@ -6,14 +6,14 @@ use crate::bulk::BulkRead;
 use crate::layout::Pointer;
 use crate::pages::Pages;
 use crate::walk::{Visit, Walk};
-use crate::{Damage, Error, ReadTx};
+use crate::{Corruption, Error, ReadTx};
 
 /// A bucket path, followed by a key.
 type Position = Vec<Vec<u8>>;
 
 /// A corrupted page, and the elements that cannot be read because of it.
 #[derive(Debug)]
-pub struct Hole {
+pub struct CorruptedPage {
     /// The bucket path of the elements. Empty if the elements are top-level buckets.
     pub bucket: Vec<Vec<u8>>,
     /// The inclusive lower bound of the elements' keys.
@@ -21,7 +21,7 @@ pub struct Hole {
     /// The key of the next element after them; `None` at the end of the bucket.
     pub to: Option<Vec<u8>>,
     /// The page, and what is wrong with it.
-    pub damage: Damage,
+    pub damage: Corruption,
     pub(crate) pointer: Pointer,
     /// The transaction in which the page is used.
     pub(crate) txid: u64,
@@ -30,7 +30,7 @@ pub struct Hole {
 impl ReadTx {
     /// All corrupted pages that reads can hit.
     #[must_use]
-    pub fn holes(&self) -> Vec<Hole> {
+    pub fn corrupted_pages(&self) -> Vec<CorruptedPage> {
         Scrub::new(Medium::Map).step(self, u64::MAX)
     }
 }
@@ -64,7 +64,7 @@ impl Scrub {
 
     /// A pass that starts at the first key of a corrupted page.
     #[must_use]
-    pub fn from_hole(medium: Medium, page: &Hole) -> Self {
+    pub fn from_page(medium: Medium, page: &CorruptedPage) -> Self {
         let position = page.bucket.iter().chain([&page.from]).cloned().collect();
         Self::resume(medium, position)
     }
@@ -83,7 +83,7 @@ impl Scrub {
 
     /// Verifies pages of about `bytes` bytes, and at least the next leaf. Returns the corrupted
     /// ones among them.
-    pub fn step(&mut self, tx: &ReadTx, bytes: u64) -> Vec<Hole> {
+    pub fn step(&mut self, tx: &ReadTx, bytes: u64) -> Vec<CorruptedPage> {
         self.step_with(tx, bytes, &mut BulkRead::new(tx.pages()))
     }
 
@@ -93,7 +93,7 @@ impl Scrub {
         tx: &ReadTx,
         bytes: u64,
         bulk: &mut Option<BulkRead>,
-    ) -> Vec<Hole> {
+    ) -> Vec<CorruptedPage> {
         let Some(position) = self.position.take() else { return Vec::new() };
         let pages = tx.pages();
         let on_disk = (self.medium == Medium::Disk).then(|| pages.with_private_corruption_flag());
@@ -114,7 +114,7 @@ impl Scrub {
                 Ok(bytes) => self.bytes += bytes,
                 Err(error) => {
                     self.bytes += u64::from(pages.meta.page_size);
-                    corrupted_pages.push(Hole {
+                    corrupted_pages.push(CorruptedPage {
                         bucket: walk.path(),
                         from: from.to_vec(),
                         to: visit.bounds.to.map(<[u8]>::to_vec),

@@ -13,7 +13,7 @@ use crate::{Error, Leaves, ReadTx};
 /// A page that bbolt cannot modify safely.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("page {page}: {defect}")]
-pub struct Misshapen {
+pub struct MalformedPage {
     page: u64,
     defect: Defect,
     /// The page's bucket path, and a key that leads to the page.
@@ -38,9 +38,9 @@ enum Defect {
 }
 
 /// The misshapen pages of a database. Fails at the first corrupted page.
-pub fn misshapen_pages(tx: &ReadTx) -> Result<Vec<Misshapen>, Error> {
-    let (_, misshapen) = scan_tree(tx.pages(), None)?;
-    Ok(misshapen)
+pub fn malformed_pages(tx: &ReadTx) -> Result<Vec<MalformedPage>, Error> {
+    let (_, malformed) = scan_tree(tx.pages(), None)?;
+    Ok(malformed)
 }
 
 /// Finds the pages that are in use, and the misshapen ones among them. The leaves in
@@ -48,7 +48,7 @@ pub fn misshapen_pages(tx: &ReadTx) -> Result<Vec<Misshapen>, Error> {
 pub(crate) fn scan_tree(
     pages: &Pages,
     verified_leaves: Option<&Leaves>,
-) -> Result<(PageSet, Vec<Misshapen>), Error> {
+) -> Result<(PageSet, Vec<MalformedPage>), Error> {
     let mut walk = Walk::new(pages, pages.meta.root.root);
     walk.verified_leaves = verified_leaves;
     if pages.meta.freelist != FREELIST_NONE {
@@ -56,15 +56,15 @@ pub(crate) fn scan_tree(
         let (header, _) = pages.raw(Pointer::unchecked(pages.meta.freelist))?;
         walk.mark_reached(header.id, u64::from(header.overflow) + 1)?;
     }
-    let mut misshapen = Vec::new();
+    let mut malformed = Vec::new();
     while let Some(visit) = walk.next() {
         let page = walk.enter(&visit)?;
         if let Some(defect) = defect(&visit, page) {
             let key = visit.bounds.from.to_vec();
-            misshapen.push(Misshapen { page: page.id, defect, bucket: walk.path(), key });
+            malformed.push(MalformedPage { page: page.id, defect, bucket: walk.path(), key });
         }
     }
-    Ok((walk.reachable_pages, misshapen))
+    Ok((walk.reachable_pages, malformed))
 }
 
 fn defect(visit: &Visit<'_>, page: Page<'_>) -> Option<Defect> {

@@ -45,7 +45,7 @@ pub fn write_meta(id: u64, mut meta: RawMeta) -> Patch {
 
 /// Removes the checksum trailer from both meta pages, which disables page verification. No patch is
 /// needed if the file has no checksums.
-pub fn unseal(file: &RawFile) -> Result<Vec<Patch>, PageError> {
+pub fn remove_checksums(file: &RawFile) -> Result<Vec<Patch>, PageError> {
     let mut patches = Vec::new();
     for page in [0, 1] {
         let mut bytes = file.page_bytes(page, 0)?[..META_WITH_TRAILER_BYTES].to_vec();
@@ -123,7 +123,7 @@ pub fn clear_page(file: &RawFile, id: u64) -> Result<Cleared, PageError> {
 }
 
 /// Removes elements from a branch or a leaf. Only the other elements need to be readable.
-pub fn clear_rows(file: &RawFile, id: u64, range: Range<usize>) -> Result<Cleared, PageError> {
+pub fn clear_elements(file: &RawFile, id: u64, range: Range<usize>) -> Result<Cleared, PageError> {
     let page = file.page(id)?;
     let old_header = page.header;
     let retained_indexes: Vec<usize> =
@@ -149,7 +149,7 @@ fn pack_elements(page: RawPage<'_>, retained_indexes: &[usize]) -> Result<Vec<u8
     let position_field = if parsed.is_leaf() { 4..8 } else { 0..4 };
     let mut out = vec![0; header_offset(retained_indexes.len())];
     for (to, &from) in retained_indexes.iter().enumerate() {
-        let data = parsed.element_range(from).ok_or(PageError::Row(from))?;
+        let data = parsed.element_range(from).ok_or(PageError::Element(from))?;
         if out.len() + data.len() > page.bytes.len() {
             return Err(PageError::Malformed("the remaining rows overlap"));
         }

@@ -11,7 +11,7 @@ use crate::node::{LeafValue, Node};
 use crate::pages::Pages;
 use crate::spill::{self, Spill};
 use crate::walk::Walk;
-use crate::{Error, KEY_BYTES_MAX, Misshapen, VALUE_BYTES_MAX};
+use crate::{Error, KEY_BYTES_MAX, MalformedPage, VALUE_BYTES_MAX};
 
 /// How full a split leaves pages by default, as in bbolt.
 const FILL_PERCENT_DEFAULT: f64 = 0.5;
@@ -63,9 +63,9 @@ pub struct BucketMut<'tx> {
 impl<'db, D: Disk> WriteTx<'db, D> {
     pub(crate) fn new(db: &'db mut Db<D>, pages: Pages) -> Result<Self, Error> {
         let mut root = BucketState::in_file(pages.meta.root);
-        let has_checksums = pages.meta.is_sealed();
+        let has_checksums = pages.meta.has_checksums();
         let mut base = BaseState { pages, freed_extents: BTreeMap::new() };
-        for page in &db.misshapen {
+        for page in &db.malformed {
             BucketMut { state: &mut root, base: &mut base }.mark_dirty(page)?;
         }
         Ok(Self { db, root, base, is_balanced: false, has_checksums })
@@ -73,8 +73,8 @@ impl<'db, D: Disk> WriteTx<'db, D> {
 
     /// The pages that this transaction rewrites, besides the caller's changes.
     #[must_use]
-    pub fn misshapen(&self) -> &[Misshapen] {
-        &self.db.misshapen
+    pub fn malformed_pages(&self) -> &[MalformedPage] {
+        &self.db.malformed
     }
 
     /// Commits fully checksummed buckets in place of the file's current ones. They no longer use
@@ -121,7 +121,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     /// The data pages are durable before the meta page that leads to them is written. After an
     /// error the database rejects further writes: what is on the disk is not known.
     pub fn commit(self) -> Result<(), Error> {
-        self.write()?.misshapen = Vec::new();
+        self.write()?.malformed = Vec::new();
         Ok(())
     }
 
@@ -359,7 +359,7 @@ impl<'tx> BucketMut<'tx> {
 
     /// Makes the commit write a leaf at or under a misshapen page again. It then gives all pages on
     /// the way there a valid shape.
-    fn mark_dirty(mut self, page: &Misshapen) -> Result<(), Error> {
+    fn mark_dirty(mut self, page: &MalformedPage) -> Result<(), Error> {
         for name in &page.bucket {
             // Only keys that are out of order can hide a bucket that the walk has found.
             let Some(inner) = self.into_bucket(name)? else { return Ok(()) };

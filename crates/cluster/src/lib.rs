@@ -52,7 +52,9 @@ pub use persist::{
 pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_limit};
 pub use reconfiguration::{Connected, ReconfigurationError};
 pub use repair::{Correction, LoggedMembers};
-pub use restart_readiness::Partner;
+pub use restart_readiness::ReadyPeer;
+#[deprecated(note = "renamed to `ReadyPeer`")]
+pub use restart_readiness::ReadyPeer as Partner;
 pub use urls::{InitialError, Url};
 pub use v2store::is_loadable_v2_store;
 pub use version::Version;

@@ -4,9 +4,9 @@
 //! Members that apply one entry differently diverge silently. [`DIFFERENCES`] is the one list of
 //! such rules. A rule that ends with a patch release cannot be followed, because the Raft log does
 //! not say which patch releases the members run. Those rules determine [`oldest_safe`]. Most of
-//! them take effect only under some [`Condition`], so the [`Verdict`] on an older release depends
-//! on what the cluster does. That assessment may decide what a member proposes, but never how it
-//! applies an entry, because members learn of each other's releases at different times.
+//! them take effect only under some [`Condition`], so the [`Compatibility`] on an older release
+//! depends on what the cluster does. That assessment may decide what a member proposes, but never
+//! how it applies an entry, because members learn of each other's releases at different times.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -237,7 +237,7 @@ fn needing_upgrade() -> impl Iterator<Item = &'static Difference> {
 
 /// Whether a release of etcd is safe in a certain cluster with this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Compatibility {
     /// It is, whatever the cluster does.
     Safe,
     /// It is, as long as none of these conditions occurs.
@@ -259,7 +259,7 @@ pub enum Verdict {
     NewerMinor,
 }
 
-impl Verdict {
+impl Compatibility {
     /// Checks a release for a cluster that is known to meet the conditions `met_conditions`.
     #[must_use]
     pub fn of(release: Version, met_conditions: &[Condition]) -> Self {
@@ -379,10 +379,11 @@ mod tests {
             for (newest, floor) in NEWEST_KNOWN.into_iter().zip(floors) {
                 for patch in 0..=newest.patch {
                     let release = Version { patch, ..newest };
-                    let assessment = Verdict::of(release, met_conditions);
-                    let is_accepted = matches!(assessment, Verdict::Safe | Verdict::SafeWithout(_));
+                    let assessment = Compatibility::of(release, met_conditions);
+                    let is_accepted =
+                        matches!(assessment, Compatibility::Safe | Compatibility::SafeWithout(_));
                     assert_eq!(is_accepted, patch >= floor, "{release} {met_conditions:?}");
-                    assert_eq!(assessment == Verdict::Safe, release >= oldest_safe(release));
+                    assert_eq!(assessment == Compatibility::Safe, release >= oldest_safe(release));
                 }
             }
         }
@@ -390,21 +391,23 @@ mod tests {
 
     #[test]
     fn a_result_names_what_it_assumes_or_what_has_caused_it() {
-        let assumed = |conditions: &[Condition]| Verdict::SafeWithout(conditions.to_vec());
+        let assumed = |conditions: &[Condition]| Compatibility::SafeWithout(conditions.to_vec());
         assert_eq!(
-            Verdict::of(v(6, 8), &[]),
+            Compatibility::of(v(6, 8), &[]),
             assumed(&[Users, NestedTransactions, UpdatedLearner])
         );
-        assert_eq!(Verdict::of(v(5, 35), &[]), assumed(&[Users]));
-        assert_eq!(Verdict::of(v(7, 0), &[Users]), assumed(&[NestedTransactions]));
-        let rejection = Verdict::Unsafe { rules: vec![&PUT_UNCHECKED], causes: vec![Users] };
-        assert_eq!(Verdict::of(v(6, 8), &[Users]), rejection);
+        assert_eq!(Compatibility::of(v(5, 35), &[]), assumed(&[Users]));
+        assert_eq!(Compatibility::of(v(7, 0), &[Users]), assumed(&[NestedTransactions]));
+        let rejection = Compatibility::Unsafe { rules: vec![&PUT_UNCHECKED], causes: vec![Users] };
+        assert_eq!(Compatibility::of(v(6, 8), &[Users]), rejection);
         for release in [v(4, 23), v(5, 16)] {
-            let assessment = Verdict::of(release, &[Users]);
-            assert!(matches!(assessment, Verdict::Unsafe { causes, .. } if causes.is_empty()));
+            let assessment = Compatibility::of(release, &[Users]);
+            assert!(
+                matches!(assessment, Compatibility::Unsafe { causes, .. } if causes.is_empty())
+            );
         }
         let releases = [v(5, 17), v(5, 18), v(6, 10), v(6, 11), v(7, 0)];
-        let depends = releases.map(|release| Verdict::depends_on(release, Users));
+        let depends = releases.map(|release| Compatibility::depends_on(release, Users));
         assert_eq!(depends, [false, true, true, false, false]);
     }
 
@@ -412,10 +415,10 @@ mod tests {
     fn a_release_after_the_newest_known_is_unknown() {
         for newest in NEWEST_KNOWN {
             let next = Version { patch: newest.patch + 1, ..newest };
-            assert_eq!(Verdict::of(next, &[]), Verdict::NewerPatch(newest));
+            assert_eq!(Compatibility::of(next, &[]), Compatibility::NewerPatch(newest));
         }
         for release in [v(8, 0), Version::new(4, 0, 0)] {
-            assert_eq!(Verdict::of(release, &[]), Verdict::NewerMinor);
+            assert_eq!(Compatibility::of(release, &[]), Compatibility::NewerMinor);
         }
     }
 

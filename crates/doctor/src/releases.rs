@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use client::Client;
 use cluster::Version;
-use cluster::releases::{Condition, UnsafeRelease, Verdict};
+use cluster::releases::{Compatibility, Condition, UnsafeRelease};
 use metrics::Readings;
 
 use crate::state::Failure;
@@ -55,13 +55,13 @@ impl Releases {
     }
 
     fn add(&mut self, names: &str, version: Version, conditions: &[Condition]) {
-        match Verdict::of(version, conditions) {
-            Verdict::Safe => {}
-            Verdict::SafeWithout(assumed) => self.assumed.push(format!(
+        match Compatibility::of(version, conditions) {
+            Compatibility::Safe => {}
+            Compatibility::SafeWithout(assumed) => self.assumed.push(format!(
                 "{names}: etcd {version} is safe beside quorate as long as {}",
                 Condition::assumptions(&assumed)
             )),
-            Verdict::Unsafe { rules, causes } => {
+            Compatibility::Unsafe { rules, causes } => {
                 let because = match causes.is_empty() {
                     true => String::new(),
                     false => format!("because {}, ", Condition::facts(&causes)),
@@ -74,10 +74,10 @@ impl Releases {
                     self.alternatives.push(alternative);
                 }
             }
-            Verdict::NewerPatch(newest_known) => self.unknown.push(format!(
+            Compatibility::NewerPatch(newest_known) => self.unknown.push(format!(
                 "{names}: etcd {version} is unknown to this etcdctl, which knows the rules of {newest_known} and earlier; a patch release seldom changes them"
             )),
-            Verdict::NewerMinor => self.rejected.push(format!(
+            Compatibility::NewerMinor => self.rejected.push(format!(
                 "{names}: etcd {version} is unknown to this etcdctl, and each minor release so far has applied some writes differently; use a newer quorate"
             )),
         }
@@ -116,7 +116,7 @@ pub async fn query_auth_condition(
 /// would crash on applying its Raft entry.
 fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
     let depends_on_auth = |release: &&str| {
-        parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))
+        parse(release).is_some_and(|version| Compatibility::depends_on(version, Condition::Users))
     };
     if !releases.iter().any(depends_on_auth) {
         return Ok(false);

@@ -32,7 +32,7 @@ pub(crate) fn explain(error: impl Into<Failure>) -> Failure {
  })
 }
 
-pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Damage> {
+pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Corruption> {
     progress::step("checking the pages of the database", || bolt::check_scope(file, scope))
 }
 

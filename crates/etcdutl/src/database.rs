@@ -120,7 +120,7 @@ pub(crate) fn open_for_repair(
     timeout: LockTimeout,
 ) -> Result<(Option<bolt::ReadTx>, WalLock)> {
     timeout.retry(|| {
-        let file = match path.is_regular_file().then(|| bolt::open_to_mend(&OsDisk, path)) {
+        let file = match path.is_regular_file().then(|| bolt::open_for_repair(&OsDisk, path)) {
             Some(Err(bolt::Error::Damaged(_))) => None,
             file => file.transpose()?,
         };

@@ -5,11 +5,11 @@ use api::leasepb::Lease;
 use api::wire::Encode;
 use backend::{AUTH_ENABLED_KEY, Bucket, CONSISTENT_INDEX_KEY};
 use bolt::raw::RawFile;
-use bolt::salvage::{Loss, Row, Salvage, Schema, State};
+use bolt::salvage::{KeyValue, Loss, Salvage, Schema, State};
 use cluster::Version;
 use mvcc::{Rev, SCHEDULED_COMPACT_KEY};
 use prost::Message;
-use replica::invariants::check_row;
+use replica::invariants::check_record;
 
 use crate::command::Out;
 use crate::failure::Result;
@@ -35,13 +35,13 @@ impl Schema for EtcdSchema {
         // file for one of its own.
         let is_version = || str::from_utf8(value).ok().and_then(Version::parse).is_some();
         bucket.is_none_or(|bucket| {
-            check_row(bucket, key, value).is_ok()
+            check_record(bucket, key, value).is_ok()
                 || (matches!(bucket, Bucket::Meta | Bucket::Cluster) && is_version())
         })
     }
 
     /// A put has its revision twice: in the record's key, and in its value.
-    fn guesses(&self, name: &[u8], key: &[u8], value: &[u8]) -> Vec<Row> {
+    fn guesses(&self, name: &[u8], key: &[u8], value: &[u8]) -> Vec<KeyValue> {
         if name != Bucket::Key.name() {
             return Vec::new();
         }
@@ -61,7 +61,7 @@ impl Schema for EtcdSchema {
     /// A revision never changes, and an old lease only expires. An old user or role could give
     /// access that was taken away.
     fn bucket_of(&self, key: &[u8], value: &[u8]) -> Option<&'static [u8]> {
-        if check_row(Bucket::Key, key, value).is_ok() {
+        if check_record(Bucket::Key, key, value).is_ok() {
             return Some(Bucket::Key.name());
         }
         let lease = Lease::decode(value).ok()?;

@@ -42,7 +42,7 @@ pub enum CompactionProgress {
         /// was requested.
         hash: Option<KvHash>,
         /// The number of records removed; after a restart, only those removed since then.
-        rows: u64,
+        records: u64,
     },
 }
 
@@ -220,7 +220,7 @@ impl Compactor {
             let excess = compaction_hashes.len().saturating_sub(HASHES_MAX);
             compaction_hashes.drain(..excess);
         }
-        CompactionProgress::Finished { revision: job.revision, hash, rows: removed_records }
+        CompactionProgress::Finished { revision: job.revision, hash, records: removed_records }
     }
 }
 

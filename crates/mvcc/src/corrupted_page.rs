@@ -2,13 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use backend::{Bucket, Hole};
+use backend::{Bucket, CorruptedPage};
 
 use crate::Rev;
 
 /// The revisions that a corrupted page may have held; `None` if it is in another bucket. The range
 /// ends at `i64::MAX` if no record follows.
-fn revisions(page: &Hole) -> Option<RangeInclusive<i64>> {
+fn revisions(page: &CorruptedPage) -> Option<RangeInclusive<i64>> {
     if page.bucket != [Bucket::Key.name()] {
         return None;
     }
@@ -24,7 +24,7 @@ fn revisions(page: &Hole) -> Option<RangeInclusive<i64>> {
 
 /// Describes the contents of a corrupted page for an operator.
 #[must_use]
-pub fn describe_hole(page: &Hole) -> String {
+pub fn describe_corrupted_page(page: &CorruptedPage) -> String {
     match (revisions(page).map(RangeInclusive::into_inner), page.bucket.first()) {
         (Some((first, i64::MAX)), _) => format!("the revisions from {first} on"),
         (Some((first, last)), _) if first == last => format!("revision {first}"),

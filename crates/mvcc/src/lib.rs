@@ -3,7 +3,7 @@
 //! Apply owns the [`Store`], which takes writes, and the watch thread owns the [`watch::Hub`]. Any
 //! thread may hold a [`Reader`]. The crate knows nothing of Raft or gRPC and reads no clock.
 //!
-//! Each revision of a key is stored as one backend record ([`Row`]), whose value is a
+//! Each revision of a key is stored as one backend record ([`Record`]), whose value is a
 //! serialized `mvccpb.KeyValue`. Ranges and watches return these bytes unchanged; the caller
 //! splices them into a response after a tag and a length.
 
@@ -32,14 +32,14 @@ mod txn;
 mod view;
 pub mod watch;
 
-pub use backend::Row;
+pub use backend::Record;
 pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_compact_revision, stored_revision};
 pub use compact::CompactionProgress;
-pub use corrupted_page::describe_hole;
+pub use corrupted_page::describe_corrupted_page;
 pub use deletion::Deletion;
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::KvHash;
-pub use prefix_scan::{Census, PrefixSize};
+pub use prefix_scan::{PrefixScan, PrefixSize};
 pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
 pub use rev::Rev;
@@ -75,7 +75,7 @@ impl Error {
     /// Whether the store is corrupted. All other errors are caused by the request, or are
     /// transient.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Backend(_) | Self::Damaged { .. })
     }
 }

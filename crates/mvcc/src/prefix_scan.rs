@@ -21,13 +21,13 @@ pub struct PrefixSize {
     pub keys: u64,
     /// Their approximate size in the database file.
     pub bytes: u64,
-    /// The size of the keys that were created after the revision given to [`Census::new`].
+    /// The size of the keys that were created after the revision given to [`PrefixScan::new`].
     pub new_bytes: u64,
 }
 
 /// An incremental scan of all live keys.
 #[derive(Debug)]
-pub struct Census {
+pub struct PrefixScan {
     keys: LiveKeys,
     directories: Directories,
 }
@@ -41,7 +41,7 @@ struct Directories {
     large_prefixes: Vec<PrefixSize>,
 }
 
-impl Census {
+impl PrefixScan {
     /// Looks for directories with at least `bytes_min`. Keys that were created after the revision
     /// `since_revision` count as new.
     #[must_use]

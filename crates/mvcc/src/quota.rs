@@ -6,8 +6,8 @@
 // DIFF(etcd): etcd has only the quota of the whole database.
 
 mod account;
+mod accounting;
 mod admission;
-mod ledger;
 mod pinned_value;
 mod prefix_map;
 mod reservations;
@@ -23,11 +23,11 @@ use backend::Bucket;
 use parking_lot::RwLock;
 
 pub use self::account::Usage;
-pub use self::admission::{Sharing, UPDATES_MIN, Verdict, puts};
-pub use self::ledger::CHILDREN_MAX;
-use self::ledger::Ledger;
+use self::accounting::Accounting;
+pub use self::accounting::CHILDREN_MAX;
+pub use self::admission::{QuotaDecision, Sharing, UPDATES_MIN, puts};
 pub use self::pinned_value::PinnedValue;
-pub use self::reservations::{Claim, Doubts, Place};
+pub use self::reservations::{InDoubtReservations, QueuePosition, QuotaReservation};
 use self::rules::Scope;
 pub use self::rules::{Limits, Rules, RulesError};
 pub use self::write_rate::PERIOD_STEPS;
@@ -43,8 +43,8 @@ const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The quota accounting, and the state that the put path reads without taking its lock.
 #[derive(Debug, Default)]
-pub(crate) struct SharedLedger {
-    ledger: RwLock<Ledger>,
+pub(crate) struct SharedAccounting {
+    accounting: RwLock<Accounting>,
     has_rules: AtomicBool,
     has_full_prefixes: AtomicBool,
     has_limit_events: AtomicBool,
@@ -80,7 +80,7 @@ pub(crate) struct Maintenance {
     due_at: Option<Duration>,
 }
 
-impl SharedLedger {
+impl SharedAccounting {
     #[inline]
     pub(crate) fn has_rules(&self) -> bool {
         self.has_rules.load(Ordering::Relaxed)
@@ -96,23 +96,23 @@ impl SharedLedger {
         rev: Rev,
         insert: impl FnOnce() -> Option<KeyState>,
     ) -> Option<KeyState> {
-        self.update(|ledger| {
+        self.update(|accounting| {
             let state = insert();
-            ledger.put(key, size(key, value), rev, state.map(|state| state.modified));
+            accounting.put(key, size(key, value), rev, state.map(|state| state.modified));
             state
         })
     }
 
     #[inline(never)]
     pub(crate) fn on_delete<'a>(&self, records: impl Iterator<Item = (&'a [u8], Rev)>) {
-        self.update(|ledger| records.for_each(|(key, rev)| ledger.delete(key, rev)));
+        self.update(|accounting| records.for_each(|(key, rev)| accounting.delete(key, rev)));
     }
 
-    fn update<T>(&self, apply: impl FnOnce(&mut Ledger) -> T) -> T {
-        let mut ledger = self.ledger.write();
-        let result = apply(&mut ledger);
-        self.has_full_prefixes.store(ledger.totals.full_accounts > 0, Ordering::Relaxed);
-        self.has_limit_events.store(!ledger.totals.limit_events.is_empty(), Ordering::Relaxed);
+    fn update<T>(&self, apply: impl FnOnce(&mut Accounting) -> T) -> T {
+        let mut accounting = self.accounting.write();
+        let result = apply(&mut accounting);
+        self.has_full_prefixes.store(accounting.totals.full_accounts > 0, Ordering::Relaxed);
+        self.has_limit_events.store(!accounting.totals.limit_events.is_empty(), Ordering::Relaxed);
         result
     }
 }
@@ -141,8 +141,8 @@ impl Reader {
     /// Whether the applied usage permits this put.
     #[must_use]
     pub fn admits(&self, key: &[u8], value: &[u8]) -> bool {
-        let ledger = self.shared.quotas.ledger.read();
-        let Some(account) = ledger.account(key) else { return true };
+        let accounting = self.shared.quotas.accounting.read();
+        let Some(account) = accounting.account(key) else { return true };
         account.admits(size(key, value), || self.latest_rev(key))
     }
 
@@ -154,22 +154,22 @@ impl Reader {
 
     /// Counts the current records of a restored store, in the order of the file.
     fn scan_restored_usage(&self) -> Result<(), backend::Error> {
-        self.shared.quotas.update(|ledger| {
+        self.shared.quotas.update(|accounting| {
             self.backend.scan_at_start(
                 Bucket::Key,
                 &Rev::first_of(1).to_key(),
                 |rev_key, record| {
                     if let Some((rev, false)) = Rev::from_key(rev_key)
                         && let Ok(record) = decode(record)
-                        && ledger.find(record.key).is_some()
+                        && accounting.find(record.key).is_some()
                         && self.latest_rev(record.key) == Some(rev)
                     {
-                        ledger.account_stored(record.key, size(record.key, record.value), rev);
+                        accounting.account_stored(record.key, size(record.key, record.value), rev);
                     }
                     ControlFlow::Continue(())
                 },
             )?;
-            ledger.is_counting = false;
+            accounting.is_counting = false;
             Ok(())
         })
     }
@@ -178,7 +178,7 @@ impl Reader {
     #[must_use]
     pub fn quotas(&self) -> Option<Report> {
         let quotas = &self.shared.quotas;
-        if quotas.has_rules() { Some(quotas.ledger.read().report()) } else { None }
+        if quotas.has_rules() { Some(quotas.accounting.read().report()) } else { None }
     }
 }
 
@@ -193,14 +193,16 @@ impl Store {
         let maintenance = &mut self.quota_maintenance;
         maintenance.pending_scans.retain(|(scope, _)| rules.get(scope).is_some());
         maintenance.is_restoring &= !maintenance.pending_scans.is_empty();
-        quotas.update(|ledger| {
-            for (scope, _) in rules.iter().filter(|(scope, _)| ledger.rules.get(scope).is_none()) {
+        quotas.update(|accounting| {
+            for (scope, _) in
+                rules.iter().filter(|(scope, _)| accounting.rules.get(scope).is_none())
+            {
                 maintenance
                     .pending_scans
                     .push_back((scope.clone(), LiveKeys::with_prefix(&scope.prefix)));
             }
-            ledger.set_rules(rules);
-            ledger.is_counting = !maintenance.pending_scans.is_empty();
+            accounting.set_rules(rules);
+            accounting.is_counting = !maintenance.pending_scans.is_empty();
         });
         if !maintenance.is_configured && !rules.is_empty() {
             match self.reader.scan_restored_usage() {
@@ -209,7 +211,7 @@ impl Store {
                 Err(_) => maintenance.is_restoring = true,
             }
             // It is unknown whether a full prefix has used its margin, so it gets no new one.
-            quotas.update(Ledger::base_margins_on_limits);
+            quotas.update(Accounting::base_margins_on_limits);
         }
         maintenance.is_configured = true;
         quotas.has_rules.store(!rules.is_empty(), Ordering::Relaxed);
@@ -225,11 +227,11 @@ impl Store {
         let quotas = &self.reader.shared.quotas;
         let maintenance = &mut self.quota_maintenance;
         if is_caught_up && !maintenance.is_caught_up {
-            quotas.update(|ledger| {
-                ledger
+            quotas.update(|accounting| {
+                accounting
                     .advance_window(maintenance.window_advanced_at, maintenance.window_advanced_at);
-                ledger.lag = Some(Duration::ZERO);
-                ledger.counted_revision = 0;
+                accounting.lag = Some(Duration::ZERO);
+                accounting.counted_revision = 0;
             });
         }
         maintenance.is_caught_up = is_caught_up;
@@ -262,16 +264,18 @@ impl Store {
             return maintenance.schedule(now);
         };
         let result = keys.step(&self.reader, |rev, record| {
-            quotas.update(|ledger| {
-                ledger.account_stored(record.key, size(record.key, record.value), rev)
+            quotas.update(|accounting| {
+                accounting.account_stored(record.key, size(record.key, record.value), rev)
             });
         });
         if maintenance.is_restoring {
-            quotas.update(Ledger::base_margins_on_limits);
+            quotas.update(Accounting::base_margins_on_limits);
         }
         if keys.is_done() {
             maintenance.pending_scans.pop_front();
-            quotas.update(|ledger| ledger.is_counting = !maintenance.pending_scans.is_empty());
+            quotas.update(|accounting| {
+                accounting.is_counting = !maintenance.pending_scans.is_empty()
+            });
         }
         maintenance.schedule(if result.is_ok() { now } else { now + CORRUPTION_BACKOFF });
     }
@@ -281,18 +285,19 @@ impl Store {
     pub fn take_reached_quotas(&mut self, limit_events: &mut Vec<Usage>) {
         let quotas = &self.reader.shared.quotas;
         if quotas.has_limit_events.load(Ordering::Relaxed) {
-            quotas.update(|ledger| limit_events.append(&mut ledger.totals.limit_events));
+            quotas.update(|accounting| limit_events.append(&mut accounting.totals.limit_events));
         }
     }
 }
 
 impl Maintenance {
-    fn advance_window(&mut self, quotas: &SharedLedger, now: Duration) {
+    fn advance_window(&mut self, quotas: &SharedAccounting, now: Duration) {
         let since = std::mem::replace(&mut self.window_advanced_at, now);
-        quotas.update(|ledger| {
-            ledger.advance_window(since, now);
+        quotas.update(|accounting| {
+            accounting.advance_window(since, now);
             if !self.is_caught_up {
-                ledger.lag = ledger.lag.map(|lag| lag.saturating_add(now.saturating_sub(since)));
+                accounting.lag =
+                    accounting.lag.map(|lag| lag.saturating_add(now.saturating_sub(since)));
             }
         });
     }

@@ -55,7 +55,7 @@ pub struct RangeChunk {
     /// must be read at this one.
     pub revision: i64,
     /// The number of key-value pairs in the chunk.
-    pub rows: usize,
+    pub records: usize,
     /// The first key of the next chunk; `None` if no key of the range is left.
     pub next: Option<Vec<u8>>,
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use backend::Row;
+use backend::Record;
 use bytes::Bytes;
 
 use crate::shared::{OwnedReadGuard, Shared};
@@ -52,11 +52,11 @@ impl Reader {
     ///
     /// # Errors
     /// [`Error::Compacted`] or [`Error::Future`], before `sink` gets a record; [`Error::Retired`]
-    /// or [corruption](Error::is_damage), after any part of the records.
+    /// or [corruption](Error::is_corruption), after any part of the records.
     pub fn range(
         &self,
         args: &RangeArgs<'_>,
-        mut sink: impl FnMut(Row<'_>),
+        mut sink: impl FnMut(Record<'_>),
     ) -> Result<RangeResult, Error> {
         self.read(|view| view.range(args, &mut sink))
     }
@@ -78,7 +78,7 @@ impl Reader {
         &self,
         args: &RangeArgs<'_>,
         is_cancelled: impl Fn() -> bool,
-        mut sink: impl FnMut(Row<'_>),
+        mut sink: impl FnMut(Record<'_>),
     ) -> Result<Option<RangeResult>, Error> {
         self.read(|view| {
             let view = View { is_cancelled: Some(&is_cancelled), ..view };
@@ -97,7 +97,7 @@ impl Reader {
     pub fn range_chunk(
         &self,
         args: &RangeArgs<'_>,
-        sink: impl FnMut(Row<'_>),
+        sink: impl FnMut(Record<'_>),
     ) -> Result<RangeChunk, Error> {
         self.range_chunk_while(args, |_| true, sink)
     }
@@ -112,7 +112,7 @@ impl Reader {
         &self,
         args: &RangeArgs<'_>,
         mut fits: impl FnMut(usize) -> bool,
-        mut sink: impl FnMut(Row<'_>),
+        mut sink: impl FnMut(Record<'_>),
     ) -> Result<RangeChunk, Error> {
         self.read(|view| view.range_chunk(args, &mut fits, &mut sink))
     }
@@ -178,14 +178,14 @@ impl Reader {
     /// Whether a read of this store has hit a corrupted record, or any backend read has hit a
     /// corrupted page.
     #[must_use]
-    pub fn has_met_damage(&self) -> bool {
-        self.has_met_damaged_row() || self.backend.has_met_damage()
+    pub fn has_met_corruption(&self) -> bool {
+        self.has_met_corrupted_record() || self.backend.has_met_corruption()
     }
 
     /// Whether a read has failed at a record that is missing or malformed, although its page is
     /// intact.
     #[must_use]
-    pub fn has_met_damaged_row(&self) -> bool {
+    pub fn has_met_corrupted_record(&self) -> bool {
         self.shared.saw_corruption.load(Ordering::Relaxed)
     }
 
@@ -263,7 +263,7 @@ impl Pinned {
         &self,
         args: &RangeArgs<'_>,
         yield_now: &dyn Fn(),
-        mut sink: impl FnMut(Row<'_>),
+        mut sink: impl FnMut(Record<'_>),
     ) -> Result<RangeResult, Error> {
         let is_cancelled = || {
             yield_now();

@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 
 use crate::KvHash;
 use crate::index::Index;
-use crate::quota::SharedLedger;
+use crate::quota::SharedAccounting;
 
 /// The number of keys visited before the index lock is released: about 100 us.
 pub(crate) const KEYS_PER_LOCK: usize = 256;
@@ -21,7 +21,7 @@ pub(crate) const KEYS_PER_LOCK: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) index: RwLock<Index>,
-    pub(crate) quotas: SharedLedger,
+    pub(crate) quotas: SharedAccounting,
     /// The hashes of the last compactions, oldest first.
     pub(crate) compaction_hashes: RwLock<Vec<KvHash>>,
     /// Whether a read has failed at a corrupted page or record.
@@ -68,7 +68,7 @@ impl Shared {
     pub(crate) fn new(index: Index, current_rev: i64, compact_rev: i64) -> Self {
         Self {
             index: RwLock::new(index),
-            quotas: SharedLedger::default(),
+            quotas: SharedAccounting::default(),
             compaction_hashes: RwLock::default(),
             saw_corruption: AtomicBool::new(false),
             current_rev: AtomicI64::new(current_rev),

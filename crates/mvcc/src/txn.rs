@@ -4,7 +4,7 @@ use std::ops::{ControlFlow, Range};
 
 use api::key_value::KeyValueRef;
 use api::wire::Encode;
-use backend::{Backend, Bucket, Row};
+use backend::{Backend, Bucket, Record};
 use bytes::Bytes;
 
 use crate::index::{Cursor, Index, KeyState, Span};
@@ -221,7 +221,7 @@ impl<'a> WriteTxn<'a> {
     pub fn range(
         &self,
         args: &RangeArgs<'_>,
-        mut sink: impl FnMut(Row<'_>),
+        mut sink: impl FnMut(Record<'_>),
     ) -> Result<RangeResult, Error> {
         self.view().range(args, &mut sink)
     }

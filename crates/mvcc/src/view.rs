@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use api::key_value::KeyValueRef;
 use api::wire::Encode;
-use backend::{Bucket, Row};
+use backend::{Bucket, Record};
 use bytes::Bytes;
 
 use crate::index::{Cursor, KeyState, Span};
@@ -67,7 +67,7 @@ impl View<'_> {
     pub(crate) fn range(
         &self,
         args: &RangeArgs<'_>,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<RangeResult, Error> {
         let mut result = RangeResult { revision: self.current_rev, count: 0, more: false };
         let (at_rev, Some(span)) = self.resolve(args)? else { return Ok(result) };
@@ -97,10 +97,10 @@ impl View<'_> {
         &self,
         args: &RangeArgs<'_>,
         fits: &mut dyn FnMut(usize) -> bool,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<RangeChunk, Error> {
         let (at_rev, span) = self.resolve(args)?;
-        let mut chunk = RangeChunk { revision: self.current_rev, rows: 0, next: None };
+        let mut chunk = RangeChunk { revision: self.current_rev, records: 0, next: None };
         let Some(span) = span else { return Ok(chunk) };
         if args.in_key_order() {
             self.chunk_in_key_order(args, &span, at_rev, &mut chunk, fits, sink)?;
@@ -108,7 +108,7 @@ impl View<'_> {
         }
         // The sort can begin only when the end of the chunk is known.
         self.chunk_in_key_order(args, &span, at_rev, &mut chunk, fits, &mut |_| ())?;
-        if chunk.rows > 0 {
+        if chunk.records > 0 {
             let RangeArgs { key, sort_order, sort_target, keys_only, .. } = *args;
             let range_end = chunk.next.as_deref().unwrap_or(args.range_end);
             let all = RangeArgs { key, range_end, revision: at_rev, ..RangeArgs::default() };
@@ -124,23 +124,23 @@ impl View<'_> {
         at_rev: i64,
         chunk: &mut RangeChunk,
         fits: &mut dyn FnMut(usize) -> bool,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
         let mut cursor = Cursor::default();
         let mut pending = PendingRecords::default();
         let limit = args.limit();
         let is_from_index = args.is_from_index();
         while !cursor.is_done() && chunk.next.is_none() {
-            let keys_max = KEYS_PER_LOCK.min((limit - chunk.rows).saturating_add(1));
+            let keys_max = KEYS_PER_LOCK.min((limit - chunk.records).saturating_add(1));
             let index = self.shared.index.read();
             index.walk(span, &mut cursor, at_rev, keys_max, |key, state| {
                 if chunk.next.is_some() {
                     return;
                 }
-                if chunk.rows < limit
+                if chunk.records < limit
                     && (!is_from_index || fits(index_kv(key, &state).encoded_len()))
                 {
-                    chunk.rows += 1;
+                    chunk.records += 1;
                     pending.push(args, key, &state);
                 } else {
                     chunk.next = Some(key.to_vec());
@@ -148,7 +148,7 @@ impl View<'_> {
             });
             drop(index);
             if let Some((unsent, key)) = pending.send_while(args, self.backend, fits, sink)? {
-                chunk.rows -= unsent;
+                chunk.records -= unsent;
                 chunk.next = Some(key);
             }
         }
@@ -191,7 +191,7 @@ impl View<'_> {
         span: &Span<'_>,
         at_rev: i64,
         result: &mut RangeResult,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
         let mut cursor = if args.in_key_order() { Cursor::default() } else { Cursor::backward() };
         let mut pending = PendingRecords::default();
@@ -224,7 +224,7 @@ impl View<'_> {
         span: &Span<'_>,
         at_rev: i64,
         result: &mut RangeResult,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
         let mut sorter = Sorter::new(args);
         let fetch_limit = args.fetch_limit();
@@ -253,17 +253,17 @@ impl View<'_> {
         &self,
         args: &RangeArgs<'_>,
         sorter: Sorter<'_>,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
         let mut pending = PendingRecords::default();
         for chunk in sorter.finish().chunks(KEYS_PER_LOCK).take_while(|_| !self.is_cancelled()) {
             for item in chunk {
                 if args.is_from_index() {
-                    sink(Row::Made(&item.record));
+                    sink(Record::Made(&item.record));
                 } else if args.sort_target == SortTarget::Value {
                     // The record may point into the memory map, so a receiver that keeps it must
                     // copy it.
-                    send_record(args, Row::Made(&item.record), sink)?;
+                    send_record(args, Record::Made(&item.record), sink)?;
                 } else {
                     pending.keys.push((Bucket::Key, item.modified.to_key()));
                 }
@@ -278,10 +278,10 @@ impl View<'_> {
         args: &RangeArgs<'_>,
         key: &[u8],
         state: &KeyState,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
         if args.is_from_index() {
-            sink(Row::Made(&encode_index_kv(key, state)));
+            sink(Record::Made(&encode_index_kv(key, state)));
             return Ok(());
         }
         let mut result = Ok(());
@@ -319,7 +319,7 @@ impl PendingRecords {
         &mut self,
         args: &RangeArgs<'_>,
         backend: &backend::Reader,
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
         self.send_while(args, backend, &mut |_| true, sink).map(drop)
     }
@@ -331,12 +331,12 @@ impl PendingRecords {
         args: &RangeArgs<'_>,
         backend: &backend::Reader,
         fits: &mut (impl FnMut(usize) -> bool + ?Sized),
-        sink: &mut dyn FnMut(Row<'_>),
+        sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<Option<(usize, Vec<u8>)>, Error> {
         let mut result = Ok(None);
         let mut start = 0;
         for &end in &self.record_ends {
-            sink(Row::Made(&self.encoded[start..end]));
+            sink(Record::Made(&self.encoded[start..end]));
             start = end;
         }
         if !self.keys.is_empty() {
@@ -364,12 +364,12 @@ impl PendingRecords {
 /// which happens here when the sort was by value.
 fn send_record(
     args: &RangeArgs<'_>,
-    record: Row<'_>,
-    sink: &mut dyn FnMut(Row<'_>),
+    record: Record<'_>,
+    sink: &mut dyn FnMut(Record<'_>),
 ) -> Result<(), Error> {
     if args.keys_only {
         let kv = KeyValueRef { value: b"", ..decode(&record)? };
-        sink(Row::Made(&kv.encode_to_vec()));
+        sink(Record::Made(&kv.encode_to_vec()));
     } else {
         sink(record);
     }

@@ -190,7 +190,7 @@ pub enum Kind {
     /// `created`: the watcher exists.
     Created,
     /// `created` and `canceled`: the request was rejected for this reason.
-    Refused(Refusal),
+    Refused(WatchRejection),
     /// `canceled`: the client has cancelled the watcher.
     Canceled,
     /// `canceled`: revisions that the watcher has not received yet were compacted.
@@ -220,7 +220,7 @@ pub enum Kind {
 
 /// Why a create request was rejected. The messages are etcd's, for `cancel_reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum WatchRejection {
     /// The start revision is negative.
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,

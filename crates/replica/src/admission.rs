@@ -65,7 +65,7 @@ impl Flow {
 
 /// The keys that a write touches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum KeyScope {
     /// Only keys that it names.
     Keys,
     /// A range of keys, or the keys of a lease. Its connection is charged for its time in apply.
@@ -97,7 +97,7 @@ pub trait Call: Debug {
     /// The data of the log entry; empty for a membership change.
     fn data(&self) -> &Bytes;
     /// The keys that the write touches.
-    fn reach(&self) -> Reach;
+    fn key_scope(&self) -> KeyScope;
 }
 
 /// The state and the limits of the member, which its threads share.
@@ -255,8 +255,8 @@ impl<C: Call> Admission<C> {
         Ok(())
     }
 
-    /// Whether the next range of this connection counts as [`Reach::LongRange`], whatever the store
-    /// has there.
+    /// Whether the next range of this connection counts as [`KeyScope::LongRange`], whatever the
+    /// store has there.
     pub fn has_shown_long_ranges(&self, connection: Flow) -> bool {
         self.window.has_shown_long_ranges(connection)
     }
@@ -435,7 +435,7 @@ impl<C: Call> Admission<C> {
     ) -> Option<C> {
         self.window_scaler.on_result(id, member, now);
         let call = self.take(id)?;
-        if call.reach() != Reach::Keys {
+        if call.key_scope() != KeyScope::Keys {
             self.window.on_range_applied(call.flow(), apply_time, now);
         }
         Some(call)

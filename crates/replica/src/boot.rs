@@ -5,7 +5,7 @@
 //! 2. [`Opened::inspect`] checks that the WAL matches the database, and [`Opened::open_log`] tells
 //!    whether the member has run before.
 //! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a
-//!    [`Beginning`] for [`Opened::begin`].
+//!    [`FirstStart`] for [`Opened::begin`].
 //! 4. The caller restores apply and Raft from what is [`Loaded`], and then writes what is
 //!    [`Forced`].
 //!
@@ -30,7 +30,7 @@ use wal::snap::Snapshotter;
 use wal::{Metadata, Wal};
 
 pub use self::files::Files;
-pub use self::first_start::Beginning;
+pub use self::first_start::FirstStart;
 pub use self::force::{ForceError, Forced, check_force};
 pub use self::inspect::Inspection;
 pub(crate) use self::inspect::has_foreign_database;

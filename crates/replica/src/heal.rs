@@ -2,7 +2,8 @@
 //!
 //! A member's vote and its acknowledged entries are in its WAL, so a member whose WAL is intact is
 //! *repaired* and keeps its ID. It rebuilds corrupted leaf pages with records from any member
-//! ([`backend::Mender`]), or else fetches a copy of a database whose hash a majority confirms.
+//! ([`backend::PageRepairer`]), or else fetches a copy of a database whose hash a majority
+//! confirms.
 //!
 //! A member that has lost its WAL, or that cannot get data from any peer, is *replaced*: it is
 //! removed, and a *successor* with a new ID joins as a learner. To Raft the old member has crashed
@@ -23,15 +24,15 @@
 //! Raft cannot tell two histories apart, so its messages pass only between members that
 //! [`History::admits`].
 //!
-//! [`Precheck`] and [`Clearance`] (startup recovery) decide before the member starts, and
+//! [`Precheck`] and [`StartupRecovery`] (startup recovery) decide before the member starts, and
 //! [`Monitor`] while it runs. They record each stage in a journal ([`Files`]) before they act on
 //! it, so each step can be retried after a crash.
 //!
 //! | term | meaning |
 //! |---|---|
-//! | [`Audit`] | a periodic hash check, whose result is a [`Verdict`] |
-//! | [`Testimony`] | the status report of a member with self-healing about its own data |
-//! | [`Witness`] | a peer's responses: its status report and its hashes |
+//! | [`HashCheck`] | a periodic hash check, whose result is a [`HashCheckResult`] |
+//! | [`PeerReport`] | the status report of a member with self-healing about its own data |
+//! | [`PeerResponses`] | a peer's responses: its status report and its hashes |
 //! | current | having just completed a linearizable read |
 //! | healthy | not found corrupted by its last hash check |
 //! | diverged | having a history that contradicts this member's |
@@ -54,20 +55,24 @@ mod reservation;
 mod status;
 mod successor;
 
-pub use blocker::{LearnerLimit, Obstacle, Refusal};
+pub use blocker::{Blocker, HealRejection, LearnerLimit};
 pub use copy::revision_to_compare;
 pub use files::Loss;
-pub use hash_check::{Audit, Verdict, check_database};
+pub use hash_check::{HashCheck, HashCheckResult, check_database};
 pub use history::History;
-pub use monitor::{Action, Facts, Monitor, MonitorOptions};
-pub use peer_report::{PeerHash, Testimony, Witness};
+pub use monitor::{Action, MemberState, Monitor, MonitorOptions};
+pub use peer_report::{PeerHash, PeerReport, PeerResponses};
 pub use precheck::Precheck;
-pub use recovery::{Answer, Applicant, Clearance, Join, Round, Step};
-pub use status::{LastAudit, Repairs, Replacement, Status};
+pub use recovery::{Answer, Join, Round, StartupConfig, StartupRecovery, Step};
+pub use status::{LastHashCheck, Repairs, Replacement, Status};
 pub use successor::is_replaced;
 
 // Healing shares these with other features, and they are not released. Of this module, `server`
-// exposes only `Status`, `LastAudit`, `Replacement`, `Verdict` and `Repairs`, whose paths must
-// stay.
+// exposes only `Status`, `LastHashCheck`, `Replacement`, `HashCheckResult` and `Repairs`, whose
+// paths must stay.
 pub use crate::boot::{Files, Start, check_all_pages as check_pages};
 pub use crate::to_hash;
+#[deprecated(note = "renamed to `HashCheckResult`")]
+pub use hash_check::HashCheckResult as Verdict;
+#[deprecated(note = "renamed to `LastHashCheck`")]
+pub use status::LastHashCheck as LastAudit;

@@ -17,7 +17,9 @@ use backend::Bucket;
 pub use directory::{Directory, check_directory};
 pub use entries::EntryFault;
 pub use newer::NewerVersion;
-pub use records::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows, check_rows_from};
+pub use records::{
+    RECORD_FINDINGS_MAX, RecordFault, check_record, check_records, check_records_from,
+};
 
 /// An assumption of etcd that does not hold. The message names the record or the file, and what
 /// etcd does.
@@ -25,15 +27,15 @@ pub use records::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows, check_rows_
 pub enum Finding {
     /// A record cannot be loaded.
     #[error("the row \"{}\" of bucket {}: {fault}", key.escape_ascii(), bucket.name().escape_ascii())]
-    Row {
+    Record {
         /// The record's bucket.
         bucket: Bucket,
         /// The record's key.
         key: Vec<u8>,
         /// What is wrong with it.
-        fault: RowFault,
+        fault: RecordFault,
     },
-    /// The number of wrong records beyond [`ROW_FINDINGS_MAX`].
+    /// The number of wrong records beyond [`RECORD_FINDINGS_MAX`].
     #[error("{0} more rows cannot be loaded")]
     MoreRows(u64),
     /// The list of buckets has a plain record with this key.

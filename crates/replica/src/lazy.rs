@@ -14,9 +14,9 @@ use crate::{Event, Persist, Proposal};
 /// A deferred commit index. It does not wake the disk thread, because the WAL would buffer it until
 /// the next fsync anyway.
 #[derive(Debug, Default)]
-pub struct Unwritten(Persist);
+pub struct DeferredCommit(Persist);
 
-impl Unwritten {
+impl DeferredCommit {
     /// Takes the next [`Effect::Persist`](crate::Effect::Persist), and passes what must go to the
     /// disk now to `write`, in order.
     #[inline]
@@ -44,7 +44,7 @@ impl Unwritten {
 /// Pending notifications from apply to consensus. They are coalesced while the consensus queue is
 /// full, because blocking there would deadlock if consensus is waiting for apply.
 #[derive(Debug, Default)]
-pub struct Untold {
+pub struct ApplyNotifications {
     /// The ID of the member's own proposals, for which no RPC waits.
     proposal_id: u64,
     /// The applied index last reported to consensus.
@@ -56,7 +56,7 @@ pub struct Untold {
     requests: VecDeque<Event>,
 }
 
-impl Untold {
+impl ApplyNotifications {
     /// Starts with no pending notifications. The member's own proposals get `proposal_id`.
     #[must_use]
     pub fn new(proposal_id: u64) -> Self {
@@ -176,16 +176,16 @@ mod tests {
 
     #[test]
     fn an_index_is_not_published_before_a_change_of_members_has_found_space() {
-        let mut untold = Untold::new(7);
+        let mut notifications = ApplyNotifications::new(7);
         let mut out = apply::Output::default();
         out.conf_changes.push((1, ConfChangeV2::default()));
         out.proposals.push("own".into());
         for applied in [1, 2] {
-            untold.add(&mut out, applied);
-            untold.tell(|_| panic!("the change is not in the queue"), Some);
+            notifications.add(&mut out, applied);
+            notifications.tell(|_| panic!("the change is not in the queue"), Some);
         }
         let mut sent = Vec::new();
-        untold.tell(
+        notifications.tell(
             |_| panic!("the change is not in the queue"),
             |event| {
                 sent.push(event);
@@ -197,10 +197,10 @@ mod tests {
             panic!("{sent:?}");
         };
         assert_eq!((conf_changes.len(), proposals[0].id), (1, 7));
-        untold.add(&mut out, 3);
-        untold.tell(|index| index != 3, |_| panic!("consensus does not wait"));
-        assert!(untold.is_empty());
-        assert_eq!(untold.told(), 3);
+        notifications.add(&mut out, 3);
+        notifications.tell(|index| index != 3, |_| panic!("consensus does not wait"));
+        assert!(notifications.is_empty());
+        assert_eq!(notifications.told(), 3);
     }
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
         };
         let synced = || Persist { must_sync: true, ..Persist::default() };
         let snapshot = Persist { snapshot: Some(raft::Snapshot::default()), ..synced() };
-        let mut unwritten = Unwritten::default();
+        let mut unwritten = DeferredCommit::default();
         let mut written = Vec::new();
         for persist in [commit(1), commit(2), synced(), commit(3), snapshot, commit(4)] {
             unwritten

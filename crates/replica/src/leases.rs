@@ -24,7 +24,7 @@ use raft::Entry;
 use self::confirmations::LeadershipConfirmations;
 use self::unapplied::{LeaseEntry, UnappliedLeaseEntries};
 use crate::Options;
-use crate::message::{LeaseAnswer, LeaseQuestion};
+use crate::message::{LeaseRequest, LeaseResponse};
 
 /// The type of a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,14 +209,14 @@ impl Leases {
     }
 
     /// Takes a request. Returns the response if that needs no confirmation.
-    pub(crate) fn request(&mut self, token: u64, query: LeaseQuestion) -> Option<LeaseAnswer> {
+    pub(crate) fn request(&mut self, token: u64, query: LeaseRequest) -> Option<LeaseResponse> {
         let (id, kind) = match query {
-            LeaseQuestion::Renew(id) => (id, RequestKind::KeepAlive),
-            LeaseQuestion::TimeToLive(id) => (id, RequestKind::TimeToLive),
-            LeaseQuestion::TimeToLiveBeforeKeys(id) => (id, RequestKind::TimeToLiveWithKeys),
-            LeaseQuestion::Sort(mut ids) => {
+            LeaseRequest::Renew(id) => (id, RequestKind::KeepAlive),
+            LeaseRequest::TimeToLive(id) => (id, RequestKind::TimeToLive),
+            LeaseRequest::TimeToLiveBeforeKeys(id) => (id, RequestKind::TimeToLiveWithKeys),
+            LeaseRequest::Sort(mut ids) => {
                 self.primary.sort(&mut ids);
-                return Some(LeaseAnswer::Sorted(ids));
+                return Some(LeaseResponse::Sorted(ids));
             }
         };
         let arrived_at = Duration::ZERO;
@@ -324,7 +324,7 @@ impl Leases {
         &mut self,
         committed: u64,
         now: Duration,
-    ) -> Vec<(u64, LeaseAnswer)> {
+    ) -> Vec<(u64, LeaseResponse)> {
         let mut requests = VecDeque::new();
         if std::mem::take(&mut self.should_retry_waiting) {
             std::mem::swap(&mut requests, &mut self.waiting_requests);
@@ -351,20 +351,20 @@ impl Leases {
         responses
     }
 
-    fn respond(&mut self, request: PendingRequest, now: Duration) -> Option<LeaseAnswer> {
+    fn respond(&mut self, request: PendingRequest, now: Duration) -> Option<LeaseResponse> {
         let PendingRequest { id, kind, awaited_index, .. } = request;
         if awaited_index > self.applied_index {
             return None;
         }
         let Some(lease) = self.primary.get(id) else {
             if known_bug!("revoked-lease-kept-alive") {
-                return Some(LeaseAnswer::Alive { remaining: 1, granted: 1 });
+                return Some(LeaseResponse::Alive { remaining: 1, granted: 1 });
             }
-            return Some(LeaseAnswer::NotFound);
+            return Some(LeaseResponse::NotFound);
         };
         if kind != RequestKind::KeepAlive {
             let remaining = self.primary.remaining(id, now)?;
-            return Some(LeaseAnswer::Alive { remaining, granted: lease.ttl });
+            return Some(LeaseResponse::Alive { remaining, granted: lease.ttl });
         }
         if self.leases_in_batch.contains(&id) {
             return None;
@@ -376,7 +376,7 @@ impl Leases {
         }
         // A client may count the TTL from the response.
         self.primary.renew(id, now);
-        Some(LeaseAnswer::Alive { remaining: lease.ttl, granted: lease.ttl })
+        Some(LeaseResponse::Alive { remaining: lease.ttl, granted: lease.ttl })
     }
 
     /// Begins the next batch, if the last one is over and something is due.

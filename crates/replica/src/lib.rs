@@ -15,6 +15,7 @@
 pub mod admission;
 mod apply_progress;
 mod backlog;
+mod ballast;
 pub mod boot;
 mod forwarded;
 pub mod founding;
@@ -35,26 +36,25 @@ mod pairing;
 mod reads;
 pub mod relay;
 mod replica;
-mod reserve;
 mod slow_leader;
 pub mod standby;
 mod term_start;
 mod time_limits;
 mod wal_writes;
 
+pub use ballast::{Ballast, DiskFullAction};
 pub use hashes::to_hash;
 pub use log_writer::LogWriter;
 pub use member_type::has_added_itself;
 pub use message::{
-    ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, ProbeOutcome,
+    ConfProposal, Effect, Event, LeaseRequest, LeaseResponse, LogStep, Persist, ProbeOutcome,
     Proposal, ReadDelay,
 };
 pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,
 };
-pub use reserve::{Recourse, Reserve};
-pub use term_start::Opening;
+pub use term_start::TermStart;
 pub use time_limits::TimeLimits;
 
 /// The permissions of the directories and files that etcd makes.

@@ -12,7 +12,7 @@ use raft::{
 };
 use wal::{Excerpt, Lookup};
 
-use crate::Opening;
+use crate::TermStart;
 
 /// Entries are evicted in groups of about the byte limit divided by this.
 const EVICTION_GROUPS: usize = 8;
@@ -38,7 +38,7 @@ pub(crate) struct LogCache {
     bytes_max: usize,
     /// The memory of all entries that have been committed since startup.
     committed_bytes: u64,
-    opening: Opening,
+    term_start: TermStart,
     /// What has been read for each follower; `None` while a lookup is in flight.
     wal_chunks: BTreeMap<u64, Option<Excerpt>>,
 }
@@ -62,7 +62,7 @@ impl LogCache {
             bytes: 0,
             bytes_max,
             committed_bytes: 0,
-            opening: Opening::default(),
+            term_start: TermStart::default(),
             wal_chunks: BTreeMap::new(),
         }
     }
@@ -79,20 +79,20 @@ impl LogCache {
         self.committed_bytes
     }
 
-    pub(crate) fn opening(&self) -> Opening {
-        self.opening
+    pub(crate) fn term_start(&self) -> TermStart {
+        self.term_start
     }
 
     /// Extends the log, or replaces its uncommitted end.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let in_memory = &self.in_memory;
-        self.opening.follow(entries, |index| in_memory.term(index.checked_sub(1)?).ok());
+        self.term_start.follow(entries, |index| in_memory.term(index.checked_sub(1)?).ok());
         self.in_memory.append(entries);
     }
 
     /// Replaces the whole log by a snapshot.
     pub(crate) fn replace(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
-        self.opening = Opening::default();
+        self.term_start = TermStart::default();
         self.in_memory.apply_snapshot(snapshot.clone())?;
         let index = snapshot.metadata.index;
         self.term_starts = [EntryId { term: self.in_memory.term(index)?, index }].into();

@@ -58,7 +58,7 @@ pub enum Event {
         /// Chosen by the caller; the high 16 bits are the number of the reactor.
         token: u64,
         /// The request.
-        question: LeaseQuestion,
+        question: LeaseRequest,
     },
     /// The applier's response to [`Effect::LeasesDue`].
     LeaseRequests(apply::LeaseRequests),
@@ -158,7 +158,7 @@ pub enum Effect {
     /// These reads may be served: everything that was committed when they arrived is applied.
     ReadReady(Vec<u64>),
     /// Responses to [`Event::Lease`], with their tokens.
-    LeaseAnswers(Vec<(u64, LeaseAnswer)>),
+    LeaseAnswers(Vec<(u64, LeaseResponse)>),
     /// Have apply encode these requests. [`Event::LeaseRequests`] must follow.
     LeasesDue(apply::LeasesDue),
     /// These proposals did not enter the log, for this reason.
@@ -215,21 +215,21 @@ pub enum ProbeOutcome {
 
 /// A lease request for the leader, which tracks lease expiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LeaseQuestion {
-    /// Renews a lease. The response is [`LeaseAnswer::Alive`], with its whole TTL remaining.
+pub enum LeaseRequest {
+    /// Renews a lease. The response is [`LeaseResponse::Alive`], with its whole TTL remaining.
     Renew(i64),
-    /// Queries the remaining TTL of a lease. The response is [`LeaseAnswer::Alive`].
+    /// Queries the remaining TTL of a lease. The response is [`LeaseResponse::Alive`].
     TimeToLive(i64),
     /// The same, but served only when everything that was committed is applied, so that the lease's
     /// keys can be read then.
     TimeToLiveBeforeKeys(i64),
-    /// Sorts leases. Any member responds at once, with [`LeaseAnswer::Sorted`].
+    /// Sorts leases. Any member responds at once, with [`LeaseResponse::Sorted`].
     Sort(Vec<i64>),
 }
 
-/// The response to a [`LeaseQuestion`].
+/// The response to a [`LeaseRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LeaseAnswer {
+pub enum LeaseResponse {
     /// The lease exists.
     Alive {
         /// Its remaining time in whole seconds; negative if it has expired, and is not revoked yet.

@@ -55,7 +55,7 @@ pub enum Request {
 
 /// The request of a client.
 #[derive(Clone, Copy, Debug)]
-pub struct Question {
+pub struct ClientRequest {
     /// Identifies the request. The tokens of a client ascend.
     pub token: u64,
     /// Identifies the client's connection.
@@ -141,7 +141,7 @@ struct RequestKey {
 /// The requests of one kind that are not in flight.
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: BTreeMap<RequestKey, Question>,
+    waiting: BTreeMap<RequestKey, ClientRequest>,
     /// The client whose request was taken last.
     last_client: u64,
     /// How many attempts are in flight.
@@ -155,12 +155,12 @@ struct Queue {
 }
 
 impl Queue {
-    fn add(&mut self, request: Question) {
+    fn add(&mut self, request: ClientRequest) {
         self.waiting.insert(RequestKey { client: request.client, token: request.token }, request);
     }
 
     /// Takes the oldest request of the next client, round robin.
-    fn take(&mut self) -> Option<Question> {
+    fn take(&mut self) -> Option<ClientRequest> {
         let next_client = RequestKey { client: self.last_client.wrapping_add(1), token: 0 };
         let mut later = self.waiting.range(next_client..);
         let (&key, _) = later.next().or_else(|| self.waiting.first_key_value())?;
@@ -187,7 +187,7 @@ struct InFlightAttempt {
     url_index: usize,
     started_at: Duration,
     /// `None` for a request that has completed or timed out.
-    requests: Vec<Option<Question>>,
+    requests: Vec<Option<ClientRequest>>,
     /// How many of them still await the leader's response.
     outstanding: usize,
 }
@@ -246,7 +246,7 @@ impl Relay {
     }
 
     /// Takes a client's request.
-    pub fn add(&mut self, request: Question) {
+    pub fn add(&mut self, request: ClientRequest) {
         let is_keep_alive = matches!(request.request, Request::Renew(_));
         let kind = if is_keep_alive { RequestKind::KeepAlive } else { RequestKind::TimeToLive };
         self.first_deadline = self.first_deadline.min(request.deadline);
@@ -411,7 +411,7 @@ impl Relay {
             return tokens;
         }
         self.first_deadline = Duration::MAX;
-        let mut is_expired = |request: &Question| {
+        let mut is_expired = |request: &ClientRequest| {
             let is_expired = request.deadline <= now;
             if is_expired {
                 tokens.push(request.token);

@@ -120,8 +120,8 @@ impl Replica {
     /// How the last term of the log begins. With self-healing, the history must have it before the
     /// effects of a flush are performed.
     #[must_use]
-    pub fn opening(&self) -> crate::Opening {
-        self.node.storage().opening()
+    pub fn term_start(&self) -> crate::TermStart {
+        self.node.storage().term_start()
     }
 
     /// The last index that [`Event::Applied`] has reported.

@@ -8,7 +8,7 @@ use raft::Entry;
 
 /// The beginning of the last term of a log. The default stands for an unknown one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Opening {
+pub struct TermStart {
     pub(crate) term: u64,
     /// The index of the leader's empty entry.
     pub(crate) index: u64,
@@ -16,7 +16,7 @@ pub struct Opening {
     pub(crate) checksum: Option<u32>,
 }
 
-impl Opening {
+impl TermStart {
     /// Follows entries that are appended. `term_before` gives the term of the entry before them.
     pub(crate) fn follow(
         &mut self,

@@ -7,13 +7,16 @@
 //! to consensus, apply and the watch hub. Its tests replace these with mock threads.
 //!
 //! ```text
-//!            +----------------------- Reactor: one thread, one current-thread runtime ---------------------+
-//!  socket -> | connection      -> http2::Server -> call -> handler -+-> respond at once                    |
+//!            +----------------------- Reactor: one thread, one current-thread runtime
+//!            ---------------------+
+//!  socket -> | connection      -> http2::Server -> call -> handler -+-> respond at once
+//!  |
 //!            |                                                      +-> batch of proposals ----+           |
 //!            |                                                      +-> batch of reads --------+-> submit ----> consensus
 //!            |                                                      +-> command, watch request --------------> apply, hub
 //!            | Inbox (replies, reads, results, watch responses) -> the call that waits -> http2::Server    |
-//!  socket <- | end of iteration: every connection with output is written once                              |
+//!  socket <- | end of iteration: every connection with output is written once
+//!  |
 //!            +---------------------------------------------------------------------------------------------+
 //! ```
 //!
@@ -79,11 +82,11 @@ pub use member::authenticator::{Login, LoginError, LoginOptions};
 pub use member::debug_endpoints::DebugPages;
 pub use member::id::{PEER_REACTOR, RequestIds, SERVER_REACTOR, Token, reactor_of};
 pub use member::inbox::{ConnectionPermit, Handshake, Inbox, ReactorMessage, Socket};
-pub use member::link::{AskLeader, LeaderAnswer, LeaderRequest, Link, WatchInput};
+pub use member::link::{ForwardedRequest, LeaderAnswer, LeaderRequest, Link, WatchInput};
 pub use member::peer_releases::PeerReleases;
 pub use member::port::Port;
 pub use member::range_memory::RangeMemory;
-pub use member::shared_task::{SharedTask, Visit};
+pub use member::shared_task::{InlinePoll, SharedTask};
 pub use member::standby::{Standby, StandbyCall};
 pub use member::state::{Redundancy, State};
 pub use metrics::Metrics;

@@ -8,7 +8,7 @@ use api::response::RangeResponseRef;
 use api::splice::{SPLICE_MIN, Splices};
 use api::wire::{Encode, append_varint};
 use bytes::Bytes;
-use mvcc::Row;
+use mvcc::Record;
 
 /// The capacity in bytes that a buffer may keep between messages.
 const RETAINED_CAPACITY_MAX: usize = 64 << 10;
@@ -108,7 +108,7 @@ impl Frame {
     }
 
     /// Appends a field with a key-value pair. A long key-value pair is not copied.
-    pub(crate) fn row(&mut self, field: u8, kv: &Row<'_>) {
+    pub(crate) fn record(&mut self, field: u8, kv: &Record<'_>) {
         if self.bytes.len() > CHUNK_BYTES - COPIED_KV_BYTES_MAX {
             self.start_chunk(CHUNK_BYTES);
         }
@@ -260,7 +260,7 @@ impl Frame {
     }
 
     /// Whether the frame refers to memory that must be released soon, because it was borrowed with
-    /// [`Row::lend`].
+    /// [`Record::lend`].
     pub(crate) fn is_borrowed(&self) -> bool {
         self.is_borrowed
     }
@@ -343,18 +343,18 @@ mod tests {
 
     #[test]
     fn a_long_list_of_short_and_long_kvs_never_needs_a_large_buffer() {
-        let row = |number: usize| api::mvccpb::KeyValue {
+        let record = |number: usize| api::mvccpb::KeyValue {
             key: number.to_string().into(),
             value: vec![b'v'; number * 37 % (SPLICE_MIN + 500)].into(),
             ..Default::default()
         };
         let header = ResponseHeader { revision: 9, ..ResponseHeader::default() };
-        let kvs = (0..1000).map(row).collect();
+        let kvs = (0..1000).map(record).collect();
         let expected = RangeResponse { header: Some(header), kvs, more: false, count: 1000 };
         let mut frame = Frame::default();
         frame.start_message();
-        for row in &expected.kvs {
-            frame.row(2, &Row::Memory(&row.encode_to_vec().into()));
+        for record in &expected.kvs {
+            frame.record(2, &Record::Memory(&record.encode_to_vec().into()));
             assert!(frame.bytes.len() <= CHUNK_BYTES);
         }
         frame.number(4, 1000);
@@ -368,14 +368,14 @@ mod tests {
         let (mut backend, mut committer) =
             Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default())
                 .expect("memory");
-        let row = Bytes::from(vec![b'r'; SPLICE_MIN]);
-        backend.put(Bucket::Key, b"k", row.clone());
+        let record = Bytes::from(vec![b'r'; SPLICE_MIN]);
+        backend.put(Bucket::Key, b"k", record.clone());
         let batch = backend.freeze().expect("a row");
         backend.handle_committed(committer.commit(batch).expect("memory"));
         let mut frame = Frame::default();
         frame.start_message();
-        let visit = |_, row: Option<Row<'_>>| {
-            frame.row(2, &row.expect("it is there"));
+        let visit = |_, record: Option<Record<'_>>| {
+            frame.record(2, &record.expect("it is there"));
             ControlFlow::Continue(())
         };
         backend.reader().get_many(&[(Bucket::Key, b"k")], visit).expect("memory");
@@ -385,9 +385,9 @@ mod tests {
         assert_eq!((frame.is_borrowed(), frame.len()), (false, 0));
         // A key-value pair that is not borrowed stays in the frame.
         frame.start_message();
-        frame.row(2, &Row::Memory(&row));
+        frame.record(2, &Record::Memory(&record));
         frame.finish(&ResponseHeader::default()).expect("small");
         frame.release_borrowed();
-        assert!(frame.take().any(|chunk| chunk.as_ptr() == row.as_ptr()), "without a copy");
+        assert!(frame.take().any(|chunk| chunk.as_ptr() == record.as_ptr()), "without a copy");
     }
 }

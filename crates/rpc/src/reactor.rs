@@ -150,7 +150,7 @@ impl EventLoop {
     /// One event loop iteration: receives results and requests, handles them, and sends the output.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.reactor.start_iteration(Instant::now());
-        self.reactor.is_inline = self.inbox.reactor.is_visited();
+        self.reactor.is_inline = self.inbox.reactor.is_inline();
         if self.reactor.update_fenced() {
             self.end_calls_after_fencing();
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use api::etcdserverpb::ResponseHeader;
 use api::service::Kind;
 use api::{Error, Status};
-use cluster::standby::{Denial, Need};
+use cluster::standby::{Denial, Requirement};
 use grpc::server::{Head, deadline_error, deadline_grace};
 use tokio::time::Instant;
 
@@ -101,7 +101,7 @@ impl ReactorState {
         self.is_fenced && !was_fenced
     }
 
-    /// Whether calls must pass the [gate](crate::State::gate).
+    /// Whether calls must pass the [request filter](crate::State::gate).
     #[inline]
     pub(crate) fn has_gate(&self) -> bool {
         self.is_fenced || self.link.state.standby().is_some()
@@ -128,7 +128,8 @@ impl ReactorState {
                 // reconnects, and the gate's does not.
                 let is_starting =
                     self.link.state.standby().is_some_and(|standby| !standby.has_started());
-                let is_gated = is_starting && Need::of(head.rpc, false) != Need::Nothing;
+                let is_gated =
+                    is_starting && Requirement::of(head.rpc, false) != Requirement::Nothing;
                 return if is_gated { Ok(()) } else { Err(Error::NotCapable) };
             }
         }
@@ -149,7 +150,7 @@ impl ReactorState {
         if call.is_expired(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
         }
-        if self.is_fenced && Need::of(call.rpc, false) != Need::Nothing {
+        if self.is_fenced && Requirement::of(call.rpc, false) != Requirement::Nothing {
             return Some(denied(Denial::Superseded));
         }
         let needs_leader = call.requires_leader && !call.is_unary();

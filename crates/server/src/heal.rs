@@ -56,7 +56,7 @@ pub(crate) fn launch<T>(
             // nothing can replace it.
             Err(error) if is_corruption(&error) && !matches!(start_mode, Start::Forced) => {
                 error!(%error, "self-heal: found damaged data at the start");
-                files.record_loss(Loss::Damage, &error.to_string()).map_err(to_launch_error)?;
+                files.record_loss(Loss::Corruption, &error.to_string()).map_err(to_launch_error)?;
             }
             other => return other,
         }
@@ -101,11 +101,11 @@ fn is_corruption(error: &LaunchError) -> bool {
 }
 
 /// Logs the pages that were repaired with records from peers. A failing disk can have millions.
-fn log_repaired_pages(pages: &[backend::Hole]) {
+fn log_repaired_pages(pages: &[backend::CorruptedPage]) {
     if let Some(first) = pages.first() {
-        let key_range = mvcc::describe_hole(first);
+        let key_range = mvcc::describe_corrupted_page(first);
         let advice = "check this member's disk and memory";
-        warn!(pages = pages.len(), error = %first.damage, rows = key_range, advice, "self-heal: mended damaged pages");
+        warn!(pages = pages.len(), error = %first.damage, records = key_range, advice, "self-heal: mended damaged pages");
     }
 }
 
@@ -118,7 +118,7 @@ impl CorruptionExit {
     }
 
     pub(crate) fn exit(&self, context: &str, err: &dyn Display) -> ! {
-        self.exit_with(Loss::Damage, context, err)
+        self.exit_with(Loss::Corruption, context, err)
     }
 
     pub(crate) fn exit_with(&self, loss: Loss, context: &str, err: &dyn Display) -> ! {

@@ -20,7 +20,7 @@ use crate::ports::{Acceptors, Ports};
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
-use crate::standby::FailoverDetector;
+use crate::standby::SharedDetector;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
 use crate::start::{announce, version_check};
@@ -246,7 +246,7 @@ impl Member {
 
         let (disks, mut loaded) = Disks::open(context, clock, start_mode)?;
         let failover_detector =
-            FailoverDetector::new(config, options.extra_settings.standby(), loaded.cluster.id());
+            SharedDetector::new(config, options.extra_settings.standby(), loaded.cluster.id());
         let standby = context.prepare_standby(&mut loaded, &failover_detector);
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();

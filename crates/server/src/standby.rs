@@ -26,7 +26,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tracing::info;
 
-pub(crate) use self::failover_detector::FailoverDetector;
+pub(crate) use self::failover_detector::SharedDetector;
 pub(crate) use self::startup::Startup;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
@@ -80,7 +80,7 @@ pub(crate) struct StandbyContext {
     /// Held while a request to `/standby` uses the disk.
     disk_lock: Arc<Mutex<()>>,
     limits: TimeLimits,
-    failover_detector: Arc<FailoverDetector>,
+    failover_detector: Arc<SharedDetector>,
 }
 
 impl StandbyContext {
@@ -115,13 +115,16 @@ impl Tasks {
         extra_settings: &ExtraSettings,
         cluster_id: u64,
         failover: Option<Plan>,
-        failover_detector: Arc<FailoverDetector>,
+        failover_detector: Arc<SharedDetector>,
     ) -> Self {
         let files = StandbyFiles(config.files());
         let limits = config.timeouts();
         let data_age = files.age(OsClock::new().unix_time(), uptime());
-        let lag =
-            Lag::new(extra_settings.standby_max_staleness(), limits.lookout().silence, data_age);
+        let lag = Lag::new(
+            extra_settings.standby_max_staleness(),
+            limits.failover_detector().silence,
+            data_age,
+        );
         let (standby, calls) = Standby::new(lag);
         let standby = Arc::new(standby);
         let is_failing_over = AtomicBool::new(false);

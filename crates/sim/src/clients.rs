@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::key_value::KeyValueRef;
 use apply::Outcome;
 use bytes::Bytes;
-use cluster::standby::Passage;
+use cluster::standby::FilterDecision;
 use mvcc::RangeArgs;
 use replica::Event;
-use replica::admission::Reach;
+use replica::admission::KeyScope;
 use replica::relay::Request;
 
 use self::bulk::{BULK_CLIENT, PendingProbes};
@@ -332,12 +332,12 @@ impl World {
 
     fn send_request(&mut self, node: usize, id: u64, caller: &str, op: &Op) {
         match self.check_gate(node, op.need()) {
-            Passage::Now => self.handle_request(node, id, caller, op),
-            Passage::AfterRead => {
+            FilterDecision::Now => self.handle_request(node, id, caller, op),
+            FilterDecision::AfterRead => {
                 self.clients.awaiting_read_index.insert(id);
                 self.send_event(node, Event::Read { id });
             }
-            Passage::Denied(_) => self.fail(node, id),
+            FilterDecision::Denied(_) => self.fail(node, id),
         }
     }
 
@@ -350,14 +350,14 @@ impl World {
             (_, Some(data)) => {
                 let client = self.clients.pending[&id].client;
                 let scope = match op {
-                    Op::Revoke(_) => Reach::ShortRange,
-                    Op::PutAndRange { .. } => Reach::LongRange,
-                    _ => Reach::Keys,
+                    Op::Revoke(_) => KeyScope::ShortRange,
+                    Op::PutAndRange { .. } => KeyScope::LongRange,
+                    _ => KeyScope::Keys,
                 };
                 let deadline = self.deadline_at_member(&self.clients.pending[&id]);
                 self.admit(
                     node,
-                    Write { id, client, data, reach: scope, deadline },
+                    Write { id, client, data, key_scope: scope, deadline },
                     &identity.name,
                 );
             }

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use cluster::Member;
 use platform::MemDisk;
 use replica::heal::{
-    self, Applicant, Clearance, Facts, Files, Loss, Monitor, MonitorOptions, Start, Step,
+    self, Files, Loss, MemberState, Monitor, MonitorOptions, Start, StartupConfig, StartupRecovery,
+    Step,
 };
 use replica::{ConfProposal, Event, Promoter};
 
@@ -83,7 +84,7 @@ pub struct HealingState {
     /// Whether an operator has removed its member.
     is_removed: bool,
     /// What its startup recovery has last waited for.
-    blocker: Option<heal::Obstacle>,
+    blocker: Option<heal::Blocker>,
     /// When it last made progress towards serving: a backoff or a proposal in startup recovery, a
     /// startup, or a snapshot.
     pub(crate) busy_until: u64,
@@ -92,7 +93,7 @@ pub struct HealingState {
 /// What a node's process is doing.
 #[derive(Debug)]
 pub(crate) enum HealingTask {
-    Recovery { recovery: Box<Clearance<MemDisk>>, started_at: u64 },
+    Recovery { recovery: Box<StartupRecovery<MemDisk>>, started_at: u64 },
     Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter, started_at: u64 },
 }
 
@@ -131,7 +132,7 @@ impl Node {
     }
 
     /// Why its startup recovery waits.
-    pub(crate) fn blocker(&self) -> Option<heal::Obstacle> {
+    pub(crate) fn blocker(&self) -> Option<heal::Blocker> {
         if self.is_recovering() { self.healing.blocker } else { None }
     }
 
@@ -163,7 +164,7 @@ impl World {
 
     fn resume_or_recover(&mut self, node: usize, force_new_cluster: bool) -> io::Result<()> {
         let files = self.nodes[node].files();
-        match Clearance::resume(&files, force_new_cluster)? {
+        match StartupRecovery::resume(&files, force_new_cluster)? {
             Some(Start::Ordinary) if !self.precheck(node, &files)? => {}
             Some(start) => return self.start_with_monitor(node, &start),
             None => {}
@@ -178,7 +179,7 @@ impl World {
             false => !self.nodes[node].healing.has_lost_data || self.rng.chance(500_000),
         };
         self.record_startup_recovery(node);
-        let request = Applicant {
+        let request = StartupConfig {
             name: self.nodes[node].identity.name.clone(),
             peer_urls: vec![url(original)],
             is_founder: original < self.plan.members && is_bootstrapping,
@@ -189,7 +190,7 @@ impl World {
             max_learners: self.max_learners(node),
             patience: REPLACEMENT_TIMEOUT,
         };
-        let recovery = Clearance::new(files, request)?;
+        let recovery = StartupRecovery::new(files, request)?;
         let recovery = Box::new(match self.join_options(node) {
             Some(join) => recovery.with_join(join),
             None => recovery,
@@ -230,14 +231,14 @@ impl World {
         if let Some(process) = &mut self.nodes[node].process {
             process.pending_snapshots = Some(Vec::new());
             history.start_at(process.applier.applied(), process.reader.current_revision());
-            history.set_opening(process.replica.opening());
+            history.set_term_start(process.replica.term_start());
             process.history = Some(history);
             let promoter = Promoter::default();
             self.start_task(node, HealingTask::Running { monitor, promoter, started_at: self.now });
         } else if is_corrupted && !matches!(start, Start::Forced) {
             self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
-            self.nodes[node].files().record_loss(Loss::Damage, "the start has failed")?;
+            self.nodes[node].files().record_loss(Loss::Corruption, "the start has failed")?;
         }
         Ok(())
     }
@@ -246,7 +247,7 @@ impl World {
     pub(crate) fn heal_after_exit(&mut self, node: usize, exit: &Exit) -> bool {
         let files = self.nodes[node].files();
         match exit {
-            Exit::Disk(reason) => files.record_loss(Loss::Damage, reason).is_ok(),
+            Exit::Disk(reason) => files.record_loss(Loss::Corruption, reason).is_ok(),
             Exit::Fatal(reason) => files.record_loss(Loss::Entries, reason).is_ok(),
             Exit::Panic(_) => true,
             Exit::Rejected(_) => false,
@@ -368,7 +369,7 @@ impl World {
             Step::Copy(_) => unreachable!("a copy leads to another step"),
             Step::Wait(blocker) => {
                 self.nodes[node].healing.blocker = Some(blocker);
-                if matches!(blocker, heal::Obstacle::Pause | heal::Obstacle::Overtaken) {
+                if matches!(blocker, heal::Blocker::Pause | heal::Blocker::Overtaken) {
                     self.nodes[node].healing.busy_until = self.now;
                 }
                 return Ok(());
@@ -393,9 +394,9 @@ impl World {
         };
         let uptime = Duration::from_nanos(self.now - *since);
         if !is_hash_check && std::mem::take(&mut healing.has_rejected_message) {
-            monitor.note_refusal(uptime);
+            monitor.note_rejection(uptime);
         }
-        let facts = Facts {
+        let facts = MemberState {
             releases: &std::collections::BTreeMap::new(),
             uptime,
             time: Duration::from_nanos(self.now),
@@ -405,7 +406,7 @@ impl World {
             reader: &process.reader,
         };
         let actions = match hash_check {
-            Some(hash_check) => monitor.on_audit(facts, hash_check)?,
+            Some(hash_check) => monitor.on_hash_check(facts, hash_check)?,
             None => {
                 let pending = process.pending_snapshots.iter_mut().flat_map(std::mem::take);
                 pending.for_each(|message| monitor.hold_snapshot(message));
@@ -413,7 +414,7 @@ impl World {
             }
         };
         if is_hash_check {
-            let result = monitor.verdict();
+            let result = monitor.last_result();
             self.trace.log(self.now, || format!("m{node} has audited its data: {result:?}"));
         }
         actions.into_iter().try_for_each(|action| self.perform_healing(node, action))?;
@@ -425,11 +426,11 @@ impl World {
     }
 
     fn perform_healing(&mut self, node: usize, action: heal::Action) -> io::Result<()> {
-        if !matches!(action, heal::Action::Audit(_) | heal::Action::Adopt(_)) {
+        if !matches!(action, heal::Action::HashCheck(_) | heal::Action::Adopt(_)) {
             self.trace.log(self.now, || format!("m{node} is told by its monitor: {action:x?}"));
         }
         match action {
-            heal::Action::Audit(revisions) => self.start_hash_check(node, revisions),
+            heal::Action::HashCheck(revisions) => self.start_hash_check(node, revisions),
             heal::Action::Adopt(other) => {
                 let process = self.nodes[node].process.iter_mut();
                 process

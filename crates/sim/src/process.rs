@@ -23,8 +23,8 @@ use mvcc::Reader;
 use mvcc::watch::{Command, Hub, Response};
 use platform::MemDisk;
 use raft::Message;
-use replica::lazy::{Untold, Unwritten};
-use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
+use replica::lazy::{ApplyNotifications, DeferredCommit};
+use replica::{Event, LeaseResponse, LogWriter, Persist, Replica};
 
 use self::append_streams::AppendStream;
 pub use self::boot::{Identity, Settings};
@@ -74,7 +74,7 @@ pub enum Output {
     /// The response to a command.
     CommandResponse(u64, Answer),
     /// The response to a lease request.
-    LeaseResponse(u64, LeaseAnswer),
+    LeaseResponse(u64, LeaseResponse),
     /// A response for a watcher.
     WatchResponse(Response),
     /// The member was removed, and stops soon.
@@ -194,16 +194,16 @@ pub struct Process {
     events: VecDeque<Event>,
     disk_queue: VecDeque<DiskInput>,
     inputs: VecDeque<Input>,
-    intake: apply::Intake,
+    intake: apply::ApplyQueue,
     commit_inputs: VecDeque<CommitInput>,
     watch: VecDeque<WatchInput>,
-    unreported_results: Untold,
+    unreported_results: ApplyNotifications,
     /// The applied index that the apply stage has published without an event, as in the server's
     /// `AppliedIndex`.
     published_index: u64,
     /// Whether the consensus stage wants to be woken for the next one.
     awaits_applied: bool,
-    unpersisted_entries: Unwritten,
+    unpersisted_entries: DeferredCommit,
     deferred_scans: VecDeque<apply::UnfinishedReply>,
 }
 

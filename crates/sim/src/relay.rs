@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use replica::relay::{Attempt, End, Question, Relay, Request};
-use replica::{Event, LeaseAnswer, LeaseQuestion, TimeLimits};
+use replica::relay::{Attempt, ClientRequest, End, Relay, Request};
+use replica::{Event, LeaseRequest, LeaseResponse, TimeLimits};
 
 use crate::world::{Action, World};
 
@@ -62,7 +62,7 @@ pub enum Step {
     /// A peer forwards these lease requests.
     Request(Origin, Vec<Request>),
     /// The leader responds: attempt, position, response.
-    Response(u64, usize, LeaseAnswer),
+    Response(u64, usize, LeaseResponse),
     /// An attempt ends.
     End(u64, End),
 }
@@ -77,7 +77,7 @@ impl World {
     /// Submits a client's lease request to a member's relay.
     pub(crate) fn relay_request(&mut self, node: usize, request_id: u64, request: Request) {
         let deadline = self.clock(node) + self.plan.settings.timeouts().request();
-        let query = Question { token: request_id, client: 0, deadline, request };
+        let query = ClientRequest { token: request_id, client: 0, deadline, request };
         self.relay(node).add(query);
         self.advance_relay(node);
     }
@@ -166,8 +166,8 @@ impl World {
         let Some(process) = &mut host.process else { return };
         for (position, request) in requests.iter().enumerate().skip(first) {
             let query = match *request {
-                Request::Renew(id) => LeaseQuestion::Renew(id),
-                Request::TimeToLive { id, .. } => LeaseQuestion::TimeToLive(id),
+                Request::Renew(id) => LeaseRequest::Renew(id),
+                Request::TimeToLive { id, .. } => LeaseRequest::TimeToLive(id),
             };
             host.lease_forwarding.last_token += 1;
             let token = host.lease_forwarding.last_token;
@@ -201,18 +201,18 @@ impl World {
 
     /// Returns a response from the consensus stage to the requesting member. The last response
     /// completes the attempt.
-    pub(crate) fn relay_response(&mut self, node: usize, token: u64, response: LeaseAnswer) {
+    pub(crate) fn relay_response(&mut self, node: usize, token: u64, response: LeaseResponse) {
         let pending = &mut self.nodes[node].lease_forwarding.pending;
         let Some(ForwardedRequest { origin, position, received_at }) = pending.remove(&token)
         else {
             return;
         };
         let is_last = pending.values().all(|other| other.origin != origin);
-        if matches!(response, LeaseAnswer::Alive { .. }) {
+        if matches!(response, LeaseResponse::Alive { .. }) {
             self.check_former_leader(node, received_at);
         }
         let Some(delay) = self.net.call(node, origin.node) else { return };
-        let is_rejected = matches!(response, LeaseAnswer::NotPrimary);
+        let is_rejected = matches!(response, LeaseResponse::NotPrimary);
         let end = match self.lacks_batching(node, origin) {
             true if is_rejected => End::Failed,
             true => End::Single,

@@ -449,7 +449,7 @@ impl World {
             {
                 state.push_str(&format!(
                     " {:?} alarms {:x?}",
-                    process.applier.room(),
+                    process.applier.space_usage(),
                     process.space_alarms()
                 ));
             }

@@ -285,7 +285,7 @@ impl Space {
 impl Observer {
     /// Checks what a member has just decided about its space.
     pub(crate) fn on_space_event(&mut self, applier: &Applier, event: &SpaceEvent) {
-        let space = applier.room();
+        let space = applier.space_usage();
         let cluster = applier.cluster();
         let is_voter = cluster.member(cluster.local_id()).is_some_and(|member| !member.is_learner);
         let is_full = applier.defrag_state(Duration::ZERO).disk_limit == Some(0);
@@ -305,7 +305,7 @@ impl Observer {
             }
             SpaceEvent::Clear(id) => ("alarm of an unknown member", cluster.member(id).is_none()),
             SpaceEvent::Waiting(_) => ("alarm of another member", true),
-            SpaceEvent::Census(_) => ("prefix scan", true),
+            SpaceEvent::PrefixScan(_) => ("prefix scan", true),
         };
         *self.space_events.entry(name).or_default() += 1;
         if !is_correct {

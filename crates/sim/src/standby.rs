@@ -18,7 +18,7 @@ mod start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::standby::{Refusal, Seat, takeover};
+use cluster::standby::{FailoverRejection, MemberEntry, takeover};
 use platform::MemDisk;
 
 use self::member::FailoverState;
@@ -117,7 +117,7 @@ pub(crate) struct StandbyState {
     /// The plan that its last start has found in the data directory.
     takeover: Option<takeover::Plan>,
     /// Why it rejected the last plan, if it did.
-    rejection: Option<Refusal>,
+    rejection: Option<FailoverRejection>,
     /// The state that is lost when the process exits.
     pub(crate) failover: Option<FailoverState>,
 }
@@ -197,6 +197,6 @@ fn node_at(url: &str) -> usize {
     number.expect("the URL of a site")
 }
 
-fn node_of_member(member: &Seat) -> usize {
+fn node_of_member(member: &MemberEntry) -> usize {
     node_at(&member.peer_urls[0])
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::key_value::KeyValueRef;
 use api::service::Rpc;
 use bytes::Bytes;
-use cluster::standby::{Need, Passage};
+use cluster::standby::{FilterDecision, Requirement};
 use mvcc::watch::{Command, Commands, Create, Kind, Options, Outbox, Response, Stats, Unsent};
 use mvcc::{Event, EventKind};
 
@@ -217,7 +217,7 @@ impl World {
             self.watchers.maybe_reset_start_revision(number, min_revision);
         }
         let node = *self.watchers.rng.pick(&running);
-        if self.check_gate(node, Need::of(Rpc::Watch, false)) != Passage::Now {
+        if self.check_gate(node, Requirement::of(Rpc::Watch, false)) != FilterDecision::Now {
             return;
         }
         // Other watchers count as those of root.

@@ -9,7 +9,7 @@ mod stages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::standby::{Question, Sighting};
+use cluster::standby::{MembersRequest, MembersResponse};
 use cluster::{Cluster, InitialCluster};
 use replica::ProbeOutcome;
 
@@ -89,7 +89,11 @@ pub enum Action {
     /// A member of a run with standbys checks for a failover, and measures its lag.
     Standby { node: usize, incarnation: u64 },
     /// A failover detection query completes or times out. `response` includes the query.
-    ProbeResponse { node: usize, incarnation: u64, response: Box<(Question, Option<Sighting>)> },
+    ProbeResponse {
+        node: usize,
+        incarnation: u64,
+        response: Box<(MembersRequest, Option<MembersResponse>)>,
+    },
 }
 
 /// A periodic task of a member.

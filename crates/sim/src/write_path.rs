@@ -9,8 +9,8 @@ use std::time::Duration;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
 use bytes::Bytes;
-use mvcc::quota::{Claim, Doubts};
-use replica::admission::{Admission, Call, Ended, Flow, Member, Reach, Stage};
+use mvcc::quota::{InDoubtReservations, QuotaReservation};
+use replica::admission::{Admission, Call, Ended, Flow, KeyScope, Member, Stage};
 use replica::{Event, Proposal};
 
 use crate::plan::{MS, Plan, SECOND};
@@ -39,7 +39,7 @@ pub struct Write {
     /// The entry.
     pub data: Bytes,
     /// The keys that it visits.
-    pub reach: Reach,
+    pub key_scope: KeyScope,
     /// When the client's timeout ends, by the member's clock.
     pub deadline: Option<Duration>,
 }
@@ -66,8 +66,8 @@ impl Call for Write {
         &self.data
     }
 
-    fn reach(&self) -> Reach {
-        self.reach
+    fn key_scope(&self) -> KeyScope {
+        self.key_scope
     }
 }
 
@@ -140,8 +140,8 @@ pub struct WritePath {
     memory: Rc<Cell<usize>>,
     is_tick_scheduled: bool,
     /// The prefix quota reservations of the writes, by request ID.
-    reservations: BTreeMap<u64, Claim>,
-    in_doubt: Doubts,
+    reservations: BTreeMap<u64, QuotaReservation>,
+    in_doubt: InDoubtReservations,
     /// The earliest time for the next probe of in-doubt quota reservations.
     probe_at: u64,
 }
@@ -208,7 +208,7 @@ impl World {
         node: usize,
         id: u64,
         op: OpRef<'_>,
-        reservation: Option<Claim>,
+        reservation: Option<QuotaReservation>,
     ) -> bool {
         let Some(process) = &self.nodes[node].process else { return false };
         let identity = rbac::identity(process, "root");
@@ -216,7 +216,7 @@ impl World {
             id,
             client: AUXILIARY_CLIENT,
             data: entry(id, &identity, op),
-            reach: Reach::Keys,
+            key_scope: KeyScope::Keys,
             deadline: None,
         };
         self.admit(node, write, &identity.name);

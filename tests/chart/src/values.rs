@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use cluster::Version;
-use cluster::releases::{Condition, NEWEST_KNOWN, Verdict};
+use cluster::releases::{Compatibility, Condition, NEWEST_KNOWN};
 use harness::process;
 
 use crate::namespace::IMAGE;
@@ -135,8 +135,9 @@ fn check_releases() -> Result {
     for newest in NEWEST_KNOWN {
         for release in (0..=newest.patch).map(|patch| Version { patch, ..newest }) {
             for (conditions, has_users) in [(&[][..], false), (&[Condition::Users], true)] {
-                let verdict = Verdict::of(release, conditions);
-                let is_safe = matches!(verdict, Verdict::Safe | Verdict::SafeWithout(_));
+                let verdict = Compatibility::of(release, conditions);
+                let is_safe =
+                    matches!(verdict, Compatibility::Safe | Compatibility::SafeWithout(_));
                 cases.push((format!("etcd:{release}"), has_users, is_safe));
             }
         }

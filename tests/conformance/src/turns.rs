@@ -139,8 +139,8 @@ impl Fixture<'_> {
         let mut db = quorate::open(self.path, model.page_bytes)?;
         let mut before = quorate::inspect(self.path)?;
         if adds_checksums {
-            db.seal(|_| {})?;
-            before.is_sealed = quorate::inspect(self.path)?.is_sealed;
+            db.add_checksums(|_| {})?;
+            before.has_checksums = quorate::inspect(self.path)?.has_checksums;
         }
         for _ in 0..commits {
             quorate::commit(&mut db, &model.random_commit())?;
@@ -174,7 +174,7 @@ impl Coverage {
         self.commits += 1;
         self.deep += u64::from(after.depth >= DEEP);
         self.depth_max = self.depth_max.max(after.depth);
-        self.checksummed += u64::from(before.is_sealed);
+        self.checksummed += u64::from(before.has_checksums);
         after
     }
 }

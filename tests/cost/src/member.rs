@@ -137,7 +137,7 @@ impl Machine {
         };
         let (mut backend, mut committer) =
             Backend::open(disk, Path::new("/db"), options).expect(MEM_DISK_IS_INFALLIBLE);
-        committer.seal(&mut backend, |_| ()).expect(MEM_DISK_IS_INFALLIBLE);
+        committer.add_checksums(&mut backend, |_| ()).expect(MEM_DISK_IS_INFALLIBLE);
         let mut cluster = Cluster::from_members(cluster_id, []);
         cluster.set_ids(id, cluster_id);
         let first_request_id = RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id();

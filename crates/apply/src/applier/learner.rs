@@ -91,7 +91,7 @@ impl Applier {
     }
 
     fn is_defrag_urgent(&self) -> bool {
-        self.space.policy.copy_bytes() > 0 && self.room().is_disk_low()
+        self.space.policy.copy_bytes() > 0 && self.space_usage().is_disk_low()
     }
 
     /// When an exempt member proposes to disarm its own NOSPACE, which an earlier release or an

@@ -15,7 +15,9 @@ use super::Applier;
 use super::learner::DelayedSnapshot;
 use crate::execute::{CORRUPT, NOSPACE};
 use crate::space::{AlarmChange, CHECK_INTERVAL, Policy, PolicyInput};
-use crate::{DefragNeed, DefragState, DiskLevel, DiskSpace, Output, Room, SlotAnswer, SpaceEvent};
+use crate::{
+    DefragNeed, DefragState, DiskLevel, DiskSpace, Output, SlotAnswer, SpaceEvent, SpaceUsage,
+};
 
 /// Space is checked at least this many times per WAL segment's worth of entries.
 const CHECKS_PER_SEGMENT: u64 = 16;
@@ -26,7 +28,7 @@ const AWAITED_COMPACTIONS_MAX: u64 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Space {
     pub(super) policy: Policy,
-    pub(super) prefix_scan: Option<mvcc::Census>,
+    pub(super) prefix_scan: Option<mvcc::PrefixScan>,
     pub(super) disk: Option<DiskSpace>,
     pub(super) removed_records: u64,
     /// When the next check is due; `None` unless the member [watches its
@@ -139,8 +141,8 @@ impl Applier {
 
     /// The size of the database, with its quota and disk space.
     #[must_use]
-    pub fn room(&self) -> Room {
-        Room {
+    pub fn space_usage(&self) -> SpaceUsage {
+        SpaceUsage {
             size: self.backend.size(),
             in_use: self.backend.size_in_use(),
             unwritten: self.backend.unwritten_bytes() as u64,
@@ -194,7 +196,7 @@ impl Applier {
         {
             self.space.prefix_scan = None;
             // Reads and the scrub report corruption.
-            out.space_events.extend(result.map(SpaceEvent::Census));
+            out.space_events.extend(result.map(SpaceEvent::PrefixScan));
         }
     }
 
@@ -272,7 +274,7 @@ impl Applier {
         let local_id = self.options.member_id;
         let is_learner = |id: u64| self.cluster.member(id).map(|member| member.is_learner);
         PolicyInput {
-            usage: self.room(),
+            usage: self.space_usage(),
             applied_index: self.applied.index,
             revision: self.store.revision(),
             compact_revision: self.store.compact_revision(),

@@ -47,9 +47,9 @@ pub fn is_alarm_due(member_id: u64, has_leader: bool, alarms: &[Alarm]) -> bool 
     has_leader && !alarms.contains(&Alarm { member_id, alarm: NOSPACE })
 }
 
-/// Whether a member with `--auto-free-retention` [prepares](crate::precautions) this request while
-/// an alarm is raised. A write that the alarm rejects then never enters the Raft log, and one that
-/// follows the end of the alarm is never rejected.
+/// Whether a member with `--auto-free-retention` [prepares](crate::compatibility) this request
+/// while an alarm is raised. A write that the alarm rejects then never enters the Raft log, and one
+/// that follows the end of the alarm is never rejected.
 // DIFF(etcd): etcd appends each write to the WAL before rejecting it, so rejected writes fill the
 // disk.
 #[must_use]

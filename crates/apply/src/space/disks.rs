@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use known_bugs::known_bug;
 
-use super::{DiskSpace, PolicyInput, Room};
+use super::{DiskSpace, PolicyInput, SpaceUsage};
 use crate::SlotAnswer;
 
 /// The time allowed for the space of a replaced file to be freed.
@@ -172,7 +172,7 @@ impl Disks {
 
     /// Records since when other files have occupied the space that the WAL will grow into. A volume
     /// that was always small does not count, and neither does the database or its copy.
-    fn track_other_files(&mut self, now: Duration, usage: &Room, disk: &DiskSpace) {
+    fn track_other_files(&mut self, now: Duration, usage: &SpaceUsage, disk: &DiskSpace) {
         let wal_capacity = disk.log_free.saturating_add(disk.log_bytes);
         self.wal_capacity_max = self.wal_capacity_max.max(wal_capacity);
         self.db_size_max = self.db_size_max.max(usage.size + usage.unwritten);

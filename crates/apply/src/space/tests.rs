@@ -28,7 +28,7 @@ fn member() -> (Policy, PolicyInput) {
     policy.configure(DefragRatio::default(), Some(at(80)));
     let disk = Some(disk(3 * GIB));
     let input = PolicyInput {
-        usage: Room { size: GIB, in_use: GIB, unwritten: 0, quota: Some(8 * GIB), disk },
+        usage: SpaceUsage { size: GIB, in_use: GIB, unwritten: 0, quota: Some(8 * GIB), disk },
         revision: 1000,
         compact_revision: -1,
         is_leader: true,
@@ -131,7 +131,7 @@ fn a_disk_is_full_only_where_a_member_without_the_setting_has_ended() {
     ];
     for (disk, unused, stops) in cases {
         let (mut policy, mut input) = member();
-        input.usage = Room { in_use: GIB - unused, disk: Some(disk), ..input.usage };
+        input.usage = SpaceUsage { in_use: GIB - unused, disk: Some(disk), ..input.usage };
         let raises = (0..100).any(|second| write(&mut policy, second, &mut input).alarm.is_some());
         assert_eq!(raises, stops, "{disk:?} {unused}");
     }
@@ -204,7 +204,8 @@ fn other_files_stop_a_sole_voter_with_a_new_wal_early_but_a_small_volume_does_no
     for (free_before, others, stops) in [(GIB, 0, true), (GIB, 1, false), (120 * MIB, 0, false)] {
         let (mut policy, mut input) = member();
         input.other_voters = (2..2 + others).collect();
-        input.usage = Room { size: 0, in_use: 0, disk: Some(disk(free_before)), ..input.usage };
+        input.usage =
+            SpaceUsage { size: 0, in_use: 0, disk: Some(disk(free_before)), ..input.usage };
         policy.check(at(0), &input);
         input.usage.disk = Some(disk(120 * MIB));
         assert_eq!(write(&mut policy, 1, &mut input).alarm, None);
@@ -223,7 +224,7 @@ fn a_copy_of_the_file_raises_no_alarm_but_growth_beside_it_does() {
     input.is_defragmenting = true;
     input.usage.disk = Some(disk(MIB));
     assert_eq!(write(&mut policy, 1, &mut input).alarm, None);
-    input.usage = Room { size: 2 * GIB, in_use: 2 * GIB, ..input.usage };
+    input.usage = SpaceUsage { size: 2 * GIB, in_use: 2 * GIB, ..input.usage };
     assert_eq!(write(&mut policy, 2, &mut input).alarm, Some(AlarmChange::RaiseForDisk));
 }
 
@@ -238,7 +239,7 @@ fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_se
             let (mut policy, mut input) = member();
             let usage = |size, copy, log_bytes| {
                 let disk = DiskSpace { log_bytes, ..disk(VOLUME - size - copy - log_bytes) };
-                Room { size, in_use: size, disk: Some(disk), ..Room::default() }
+                SpaceUsage { size, in_use: size, disk: Some(disk), ..SpaceUsage::default() }
             };
             input.usage = usage(first_size, 0, first_log);
             policy.check(at(0), &input);
@@ -276,7 +277,7 @@ fn a_wal_disk_with_free_space_does_not_limit_the_database() {
 fn no_copy_starts_on_a_tight_disk_while_a_reader_would_keep_the_old_file() {
     for (free, is_file_pinned, starts) in [(2, false, true), (2, true, false), (9, true, true)] {
         let (mut policy, mut input) = member();
-        input.usage = Room { quota: Some(GIB), disk: Some(disk(free * GIB)), ..input.usage };
+        input.usage = SpaceUsage { quota: Some(GIB), disk: Some(disk(free * GIB)), ..input.usage };
         input.is_file_pinned = is_file_pinned;
         policy.check(at(0), &input);
         assert_eq!(is_defrag_due(&policy, 0, &input), starts, "{free} {is_file_pinned}");
@@ -292,7 +293,7 @@ fn neither_setting_starts_a_copy_that_leaves_the_wal_no_space() {
     {
         let (mut policy, mut input) = member();
         policy.configure("0.5".parse().expect("a ratio"), Some(at(80)));
-        input.usage = Room { in_use: GIB / 4, disk: Some(disk(free)), ..input.usage };
+        input.usage = SpaceUsage { in_use: GIB / 4, disk: Some(disk(free)), ..input.usage };
         policy.check(at(0), &input);
         assert_eq!(is_defrag_due(&policy, 0, &input), starts, "{free}");
         assert_eq!(policy.copy_bytes() > 0, is_planned, "{free}");
@@ -324,7 +325,8 @@ fn a_file_of_current_keys_is_defragmented_again_only_after_records_are_removed()
     assert!(is_defrag_due(&policy, 0, &input));
     policy.handle_defragmented(at(1), Some(GIB));
     input.compact_revision = 1000;
-    input.usage = Room { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..input.usage };
+    input.usage =
+        SpaceUsage { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..input.usage };
     policy.check(at(9000), &input);
     assert!(!is_defrag_due(&policy, 9000, &input));
     input.removed_records = 1;
@@ -350,7 +352,7 @@ fn under_its_alarm_a_member_pauses_only_after_a_failed_defragmentation() {
     {
         let (mut policy, mut input) = member();
         policy.handle_defragmented(at(0), size);
-        input.usage = Room { quota: Some(GIB), in_use: GIB / 2, ..input.usage };
+        input.usage = SpaceUsage { quota: Some(GIB), in_use: GIB / 2, ..input.usage };
         input.removed_records = 1;
         input.has_any_alarm = has_alarm;
         input.has_local_alarm = has_alarm;

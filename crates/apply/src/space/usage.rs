@@ -45,7 +45,7 @@ impl DiskSpace {
 
 /// A member's space usage and limits, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct SpaceUsage {
     /// The size of the database's file.
     pub size: u64,
     /// The bytes that are unavailable for new records. That includes replaced pages which a reader
@@ -59,7 +59,7 @@ pub struct Room {
     pub disk: Option<DiskSpace>,
 }
 
-impl Room {
+impl SpaceUsage {
     /// The free space, and the space needed to defragment while the WAL keeps growing. If the WAL
     /// has a dedicated disk, the figures are for the disk with less headroom.
     #[must_use]

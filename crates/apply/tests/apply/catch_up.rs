@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
-use apply::{Applier, Input, Intake, Options, Output, Settings};
+use apply::{Applier, ApplyQueue, Input, Options, Output, Settings};
 use backend::{Backend, Batch, Committer};
 use bytes::Bytes;
 use cluster::Cluster;
@@ -80,7 +80,7 @@ fn empty_backend() -> (Backend, Committer<MemDisk>) {
 /// Member 1 of three, whose commits take time. It gets ticks only when it asks for them.
 struct Follower {
     applier: Applier,
-    intake: Intake,
+    intake: ApplyQueue,
     committer: Committer<MemDisk>,
     out: Output,
     commit_time: Duration,
@@ -112,7 +112,7 @@ impl Follower {
         applier.tick(now, &mut out);
         Self {
             applier,
-            intake: Intake::default(),
+            intake: ApplyQueue::default(),
             committer,
             publication: out.proposals.pop().expect("a publication"),
             out,

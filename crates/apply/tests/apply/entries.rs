@@ -366,7 +366,7 @@ fn database_with_single_child_branch() -> MemDisk {
     for id in 2..file.page_count() {
         if let Some(page) = file.page(id).ok().filter(|page| page.header.kind() == PageKind::Branch)
         {
-            let cut = bolt::surgery::clear_rows(&file, id, 1..page.header.count.into());
+            let cut = bolt::surgery::clear_elements(&file, id, 1..page.header.count.into());
             let writer = disk.open(Path::new("db"), Open::ReadWrite).expect("a file");
             let offset = id * u64::from(file.page_size());
             writer.write_all_at(&cut.expect("a branch").patch.bytes, offset).expect("a write");
@@ -379,7 +379,7 @@ fn database_with_single_child_branch() -> MemDisk {
 fn a_view_waits_until_the_pages_are_reshaped() {
     let view = || Input::Command { token: 1, command: apply::Command::View };
     let check = |mut applier: Applier, mut committer: Committer<MemDisk>, inputs: Vec<Input>| {
-        assert_eq!(bolt::misshapen_pages(&committer.view()).expect("no damage").len(), 1);
+        assert_eq!(bolt::malformed_pages(&committer.view()).expect("no damage").len(), 1);
         let mut out = Output::default();
         inputs.into_iter().for_each(|input| applier.handle(input, Duration::ZERO, &mut out));
         assert!(out.answers.is_empty());
@@ -389,7 +389,7 @@ fn a_view_waits_until_the_pages_are_reshaped() {
         let [(1, apply::Answer::View(view))] = &out.answers[..] else {
             panic!("{:?}", out.answers)
         };
-        assert_eq!(bolt::misshapen_pages(&view.tx).expect("no damage"), []);
+        assert_eq!(bolt::malformed_pages(&view.tx).expect("no damage"), []);
     };
     let Member { applier, committer, .. } =
         Member::open(database_with_single_child_branch(), None, Duration::ZERO);

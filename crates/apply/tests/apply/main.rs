@@ -1,6 +1,7 @@
 //! Tests of the applier with a real backend on an in-memory disk.
 
 mod catch_up;
+mod compatibility;
 mod defragment;
 mod deletion;
 mod entries;
@@ -8,7 +9,6 @@ mod full_disk;
 mod learners;
 mod member;
 mod permissions;
-mod precautions;
 mod publication;
 mod scans;
 mod scripts;

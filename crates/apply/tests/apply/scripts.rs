@@ -132,7 +132,7 @@ impl State {
         for batch in out.events {
             for event in batch.events.iter() {
                 let kind = if event.kind == EventKind::Put { "PUT" } else { "DELETE" };
-                let _ = writeln!(text, "event {kind} {}", row(&event.kv));
+                let _ = writeln!(text, "event {kind} {}", record(&event.kv));
             }
         }
         let leaders = out.leader_proposals.into_iter().map(|(_, proposal)| proposal);
@@ -193,33 +193,33 @@ fn request(command: &str, rest: &str, tokens: &[&str]) -> Bytes {
     request.encode_to_vec().into()
 }
 
-fn row(raw: &Bytes) -> String {
+fn record(raw: &Bytes) -> String {
     let kv = KeyValueRef::decode(raw).expect("a row");
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let mut row = format!("{}@{}", text(kv.key), kv.mod_revision);
+    let mut record = format!("{}@{}", text(kv.key), kv.mod_revision);
     if kv.version > 0 {
         let create = kv.create_revision;
         let version = kv.version;
-        let _ = write!(row, "={}(create={create} version={version}", text(kv.value));
+        let _ = write!(record, "={}(create={create} version={version}", text(kv.value));
         if kv.lease != 0 {
-            let _ = write!(row, " lease={}", kv.lease);
+            let _ = write!(record, " lease={}", kv.lease);
         }
-        row.push(')');
+        record.push(')');
     }
-    row
+    record
 }
 
-fn rows(raw: &[Bytes]) -> String {
-    raw.iter().map(row).collect::<Vec<_>>().join(" ")
+fn records(raw: &[Bytes]) -> String {
+    raw.iter().map(record).collect::<Vec<_>>().join(" ")
 }
 
 fn put_text(PutOutcome { revision, prev_kv }: &PutOutcome) -> String {
-    let prev = prev_kv.as_ref().map_or_else(String::new, |raw| format!(" prev {}", row(raw)));
+    let prev = prev_kv.as_ref().map_or_else(String::new, |raw| format!(" prev {}", record(raw)));
     format!("put revision={revision}{prev}")
 }
 
 fn delete_text(DeleteOutcome { revision, deleted, prev_kvs }: &DeleteOutcome) -> String {
-    format!("deleted {deleted} revision={revision} {}", rows(prev_kvs)).trim_end().to_owned()
+    format!("deleted {deleted} revision={revision} {}", records(prev_kvs)).trim_end().to_owned()
 }
 
 fn outcome_text(outcome: &Outcome) -> String {
@@ -240,11 +240,14 @@ fn ops_text(ops: &[OpOutcome]) -> String {
 
 fn op_text(op: &OpOutcome) -> String {
     match op {
-        OpOutcome::Range(range) => {
-            format!("range revision={} count={} {}", range.revision, range.count, rows(&range.kvs))
-                .trim_end()
-                .to_owned()
-        }
+        OpOutcome::Range(range) => format!(
+            "range revision={} count={} {}",
+            range.revision,
+            range.count,
+            records(&range.kvs)
+        )
+        .trim_end()
+        .to_owned(),
         OpOutcome::Put(put) => put_text(put),
         OpOutcome::DeleteRange(delete) => delete_text(delete),
         OpOutcome::Txn { succeeded, responses } => {

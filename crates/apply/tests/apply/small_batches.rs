@@ -8,7 +8,7 @@ use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::membershippb;
 use apply::{Answer, Applier, Command, Input, Options, Output, Settings};
-use backend::{Backend, PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, SMALL_BATCH_WAIT};
+use backend::{Backend, PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, SMALL_BATCH_WAIT};
 use cluster::Cluster;
 use platform::MemDisk;
 use prost::Message;
@@ -203,9 +203,9 @@ fn what_is_rare_or_large_ends_the_wait_at_once() {
         }),
         ("a member", |member| change_member(member, ConfChangeType::AddNode, 2)),
         ("a large value", |member| put(member, SMALL_BATCH_BYTES)),
-        ("many rows", |member| (0..SMALL_BATCH_ROWS).for_each(|_| put(member, 1))),
+        ("many rows", |member| (0..SMALL_BATCH_RECORDS).for_each(|_| put(member, 1))),
         ("many entries without a row", |member| {
-            for _ in 0..SMALL_BATCH_ROWS {
+            for _ in 0..SMALL_BATCH_RECORDS {
                 member.entry(EntryType::Normal, Vec::<u8>::new());
             }
         }),

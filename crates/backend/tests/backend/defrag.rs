@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use backend::{
-    Backend, Bucket, CommitStep, Committer, ConsistentIndex, DefragProgress, Options, Row,
+    Backend, Bucket, CommitStep, Committer, ConsistentIndex, DefragProgress, Options, Record,
 };
 use bytes::Bytes;
 use platform::{Call, Disk, Layer, Layered, MemDisk, Open, OsDisk};
@@ -200,7 +200,7 @@ fn reads_stay_consistent_while_records_move_between_layers() {
                 let mut newest = 0;
                 while writing.strong_count() > 0 {
                     let mut values = Vec::new();
-                    let visit = |_, record: Option<Row<'_>>| {
+                    let visit = |_, record: Option<Record<'_>>| {
                         let number = record.and_then(|record| (*record).try_into().ok());
                         values.push(number.map_or(0, u64::from_be_bytes));
                         ControlFlow::Continue(())

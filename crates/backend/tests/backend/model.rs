@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use backend::{
-    Backend, Batch, Bucket, Committed, Committer, ConsistentIndex, Options, Reader, Row,
+    Backend, Batch, Bucket, Committed, Committer, ConsistentIndex, Options, Reader, Record,
 };
 use bytes::Bytes;
 use platform::{Disk, Fault, MemDisk, OsDisk};
@@ -158,7 +158,7 @@ impl Harness {
                 verify_scan(&self.backend.reader(), &self.model, bucket, from, to, limit);
             }
             Op::ZeroCopyRead(bucket, key) => {
-                let visit = |_, record: Option<Row<'_>>| {
+                let visit = |_, record: Option<Record<'_>>| {
                     let record =
                         record.map(|record| (record.lend(), Bytes::copy_from_slice(&record)));
                     self.zero_copy_values.extend(record);
@@ -215,7 +215,7 @@ fn verify(backend: &Backend, model: &Model) {
 
 fn verify_records(backend: &Backend, model: &Model, keys: &[(Bucket, Vec<u8>)]) {
     let mut next = 0;
-    let visit = |index: usize, value: Option<Row<'_>>| {
+    let visit = |index: usize, value: Option<Record<'_>>| {
         assert_eq!(index, next, "in order");
         next += 1;
         assert_eq!(value.as_deref(), model.get(&keys[index]).map(|value| &value[..]));
@@ -408,7 +408,7 @@ fn check_zero_copy_values_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
     let mut first = open();
     write(&mut first, b'a');
     let mut zero_copy = Vec::new();
-    let visit = |_, record: Option<Row<'_>>| {
+    let visit = |_, record: Option<Record<'_>>| {
         zero_copy.extend(record.map(|record| record.lend()));
         ControlFlow::Continue(())
     };

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use backend::{Backend, Bucket, Committer, Mender, Options, Reader};
+use backend::{Backend, Bucket, Committer, Options, PageRepairer, Reader};
 use bytes::Bytes;
 use platform::{Disk, Fault, File, MemDisk, Open};
 
@@ -24,7 +24,7 @@ impl Database {
         let options = Options { map_bytes: 16 << 20, alloc_bytes: 0, ..Options::default() };
         let (mut backend, mut committer) =
             Backend::open(disk.clone(), Path::new(PATH), options).expect("open");
-        committer.seal(&mut backend, |_| ()).expect("seal");
+        committer.add_checksums(&mut backend, |_| ()).expect("seal");
         let mut database = Self { disk, backend, committer };
         for number in 0..records {
             let len = if number % 40 == 7 { 70_000 } else { number as usize * 37 % 900 };
@@ -67,9 +67,9 @@ impl Database {
 
     /// Returns the number of pages that are still corrupted.
     fn repair(&self, fetch: impl FnMut(Bytes) -> Option<Bytes>) -> usize {
-        let mut repairer = Mender::new(self.committer.view());
-        repairer.mend(fetch).expect("the disk works");
-        repairer.holes().len()
+        let mut repairer = PageRepairer::new(self.committer.view());
+        repairer.repair(fetch).expect("the disk works");
+        repairer.corrupted_pages().len()
     }
 
     fn repair_from(&self, source: &Reader) -> usize {
@@ -122,7 +122,7 @@ fn a_repair_that_fails_at_any_write_can_be_done_again() {
         let intact = local.bytes();
         local.leaves().into_iter().for_each(|page| local.zero(page));
         local.disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
-        let result = Mender::new(local.committer.view()).mend(fetch);
+        let result = PageRepairer::new(local.committer.view()).repair(fetch);
         local.disk.set_fault(None);
         assert_eq!((local.repair(fetch), local.bytes() == intact), (0, true));
         if result.is_ok() {

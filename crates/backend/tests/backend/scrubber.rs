@@ -15,7 +15,7 @@ fn filled_database(disk: &MemDisk) -> Committer<MemDisk> {
     let options = Options { map_bytes: 16 << 20, alloc_bytes: 0, ..Options::default() };
     let (mut backend, mut committer) =
         Backend::open(disk.clone(), Path::new(PATH), options).expect("open");
-    committer.seal(&mut backend, |_| ()).expect("seal");
+    committer.add_checksums(&mut backend, |_| ()).expect("seal");
     for number in 0..2000_u32 {
         backend.put(Bucket::Key, &number.to_be_bytes(), Bytes::from(vec![1; 900]));
     }
@@ -48,9 +48,9 @@ fn corruption_is_reported_once_and_forgotten_with_the_file() {
     assert_eq!((run(&mut scrubber, &file, 0..3000), scrubber.passes()), (vec![], 1));
     corrupt(&disk, &[20, 400]);
     assert_eq!((run(&mut scrubber, &file, 3000..7300), scrubber.passes()), (vec![20, 400], 3));
-    assert_eq!(scrubber.damaged_pages(), 2);
+    assert_eq!(scrubber.corrupted_page_count(), 2);
     run(&mut scrubber, &filled_database(&MemDisk::new()).view(), 7300..7320);
-    assert_eq!(scrubber.damaged_pages(), 0);
+    assert_eq!(scrubber.corrupted_page_count(), 0);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_corrupted_page_is_reported_again_when_it_fails_in_another_way() {
     let writer = disk.open(Path::new(PATH), Open::ReadWrite).expect("open");
     writer.write_all_at(&[0; 4096], 20 * 4096).expect("write");
     assert_eq!(run(&mut scrubber, &file, 3000..7300), [20]);
-    assert_eq!(scrubber.damaged_pages(), 1);
+    assert_eq!(scrubber.corrupted_page_count(), 1);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn without_an_interval_only_a_failed_read_starts_a_pass() {
     assert_eq!((run(&mut scrubber, &file, 0..100), scrubber.bytes()), (vec![], 0));
     scrubber.hurry();
     scrubber.step(&file, HOUR, |_| ());
-    assert_eq!((scrubber.damaged_pages(), scrubber.passes()), (2, 0));
+    assert_eq!((scrubber.corrupted_page_count(), scrubber.passes()), (2, 0));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::page::{self, ReadOutcome};
 use super::{Loss, Schema};
-use crate::layout::{BUCKET_HEADER_BYTES, LeafRow, Page, Pointer, StoredBucket};
+use crate::layout::{BUCKET_HEADER_BYTES, LeafElement, Page, Pointer, StoredBucket};
 use crate::page_set::PageSet;
 use crate::pages::DEPTH_MAX;
 use crate::raw::RawFile;
@@ -36,7 +36,7 @@ pub(super) struct Contents<'a> {
     pub(super) sequence: u64,
     /// The intact leaves in the order of their keys. None is empty.
     leaves: Vec<Leaf<'a>>,
-    corrupted_pages: Vec<CorruptedPage>,
+    corrupted_pages: Vec<UnreadablePage>,
 }
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ struct Leaf<'a> {
 
 /// A corrupted page.
 #[derive(Debug)]
-struct CorruptedPage {
+struct UnreadablePage {
     page: u64,
     /// The intact leaves under it, by index. Without any, the range begins at the next intact leaf.
     leaves: Range<usize>,
@@ -241,7 +241,7 @@ impl<'a, 's> Descent<'a, 's> {
         if is_suspect {
             let end = self.current_bucket.leaves.len();
             let leaves = first.min(end)..end;
-            self.current_bucket.corrupted_pages.push(CorruptedPage {
+            self.current_bucket.corrupted_pages.push(UnreadablePage {
                 page: branch.id,
                 leaves,
                 elements: Vec::new(),
@@ -256,7 +256,7 @@ impl<'a, 's> Descent<'a, 's> {
         let page = leaf.page();
         let Some(first) = leaf.elements().next().map(|element| element.key) else { return };
         let overlaps = |previous: &mut Leaf<'_>| previous.last_key() >= first;
-        let is_accepted = |element: LeafRow<'_>| {
+        let is_accepted = |element: LeafElement<'_>| {
             self.schema_bucket.is_none_or(|name| {
                 !element.bucket && self.schema.accepts(name, element.key, element.value)
             })
@@ -282,7 +282,7 @@ impl<'a, 's> Descent<'a, 's> {
         // Elements that overlap could be far longer than their page.
         let mut remaining_bytes = 2 * leaf.bytes().len();
         for element in leaf.readable_elements() {
-            let LeafRow { bucket, key, value } = element;
+            let LeafElement { bucket, key, value } = element;
             let Some(remaining) = remaining_bytes.checked_sub(key.len() + value.len()) else {
                 continue;
             };
@@ -310,7 +310,7 @@ impl<'a, 's> Descent<'a, 's> {
         }
         let next = self.current_bucket.leaves.len();
         let has_missing_elements = elements.len() < leaf.count();
-        self.current_bucket.corrupted_pages.push(CorruptedPage {
+        self.current_bucket.corrupted_pages.push(UnreadablePage {
             page: leaf.id,
             leaves: next..next,
             elements,
@@ -375,7 +375,7 @@ impl Contents<'_> {
     }
 
     /// The elements of the intact leaves.
-    pub(super) fn elements(&self) -> impl Iterator<Item = LeafRow<'_>> {
+    pub(super) fn elements(&self) -> impl Iterator<Item = LeafElement<'_>> {
         self.leaves.iter().flat_map(Leaf::elements)
     }
 
@@ -425,7 +425,7 @@ impl Contents<'_> {
             self.leaves.iter().flat_map(|leaf| leaf.elements().map(|element| (leaf.id, element)));
         let suspect = self.corrupted_pages.iter().flat_map(|corrupted| {
             corrupted.elements.iter().map(|Element { is_bucket, key, value }| {
-                (corrupted.page, LeafRow { bucket: *is_bucket, key, value })
+                (corrupted.page, LeafElement { bucket: *is_bucket, key, value })
             })
         });
         let elements =
@@ -442,7 +442,7 @@ impl Contents<'_> {
 
     fn add_gap(&mut self, page: u64) {
         let next = self.leaves.len();
-        self.corrupted_pages.push(CorruptedPage {
+        self.corrupted_pages.push(UnreadablePage {
             page,
             leaves: next..next,
             elements: Vec::new(),
@@ -456,7 +456,7 @@ impl Leaf<'_> {
         leaf_or_branch(self.id, &self.bytes)
     }
 
-    fn elements(&self) -> impl Iterator<Item = LeafRow<'_>> {
+    fn elements(&self) -> impl Iterator<Item = LeafElement<'_>> {
         self.page().readable_elements()
     }
 

@@ -23,7 +23,7 @@ static DISK: LazyLock<MemDisk> = LazyLock::new(|| {
     let disk = MemDisk::new();
     let options = Options { map_bytes: 0, alloc_bytes: 0, ..Options::default() };
     let mut db = Db::open(disk.clone(), Path::new(PATH), options).expect("a file");
-    db.seal(|_| ()).expect("a seal");
+    db.add_checksums(|_| ()).expect("a seal");
     for step in [1, 31, 47] {
         let mut tx = db.begin_write().expect("a transaction");
         let mut bucket = tx.create_bucket_if_missing(b"rows").expect("a bucket");

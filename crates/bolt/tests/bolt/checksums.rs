@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use bolt::{Db, Error, Hole, Medium, Options, ReadTx, Scrub};
+use bolt::{CorruptedPage, Db, Error, Medium, Options, ReadTx, Scrub};
 use platform::{Disk, Fault, File, MemDisk, Open};
 
 const PATH: &str = "/d/db";
@@ -72,7 +72,7 @@ fn test_file() -> (Vec<u8>, Vec<u8>, Elements) {
     let mut elements = Elements::new();
     let mut db = open(&disk).expect("open");
     fill(&mut db, &mut elements, 1, 1).expect("commit");
-    db.seal(|_| ()).expect("seal");
+    db.add_checksums(|_| ()).expect("seal");
     for round in 2..5 {
         fill(&mut db, &mut elements, round, 21).expect("commit");
     }
@@ -81,7 +81,7 @@ fn test_file() -> (Vec<u8>, Vec<u8>, Elements) {
     (before, bytes_of(&disk), elements)
 }
 
-fn corrupted_pages(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<Hole> {
+fn corrupted_pages(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<CorruptedPage> {
     let mut scrub = Scrub::new(medium);
     let mut corrupted_pages = Vec::new();
     let mut steps = 0..1_000_000;
@@ -92,7 +92,7 @@ fn corrupted_pages(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<Hole> {
     corrupted_pages
 }
 
-fn is_in(corrupted_page: &Hole, bucket: &[u8], key: &[u8]) -> bool {
+fn is_in(corrupted_page: &CorruptedPage, bucket: &[u8], key: &[u8]) -> bool {
     let has_key =
         *corrupted_page.from <= *key && corrupted_page.to.as_deref().is_none_or(|to| key < to);
     corrupted_page.bucket.is_empty() || (corrupted_page.bucket == [bucket] && has_key)
@@ -129,7 +129,7 @@ fn check_reads(tx: &ReadTx, elements: &Elements) -> bool {
     let is_corrupted = !corrupted_pages.is_empty();
     let mut copy = vec![0; tx.size() as usize];
     assert_eq!(tx.image().read_at(0, &mut copy).is_err(), is_corrupted);
-    assert_eq!(tx.has_met_damage(), is_corrupted);
+    assert_eq!(tx.has_met_corruption(), is_corrupted);
     assert_eq!(bolt::check(tx).is_empty(), !is_corrupted);
     is_corrupted
 }
@@ -247,15 +247,15 @@ fn an_interrupted_checksum_migration_is_atomic() {
         let disk = disk_with(&bytes);
         let mut db = open(&disk).expect("open");
         disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
-        let result = db.seal(|_| ());
+        let result = db.add_checksums(|_| ());
         disk.set_fault(None);
         drop(db);
         for disk in [disk.crashed(), disk] {
             let mut db = open(&disk).expect("open");
-            assert!(db.begin_read().is_sealed() || result.is_err());
+            assert!(db.begin_read().has_checksums() || result.is_err());
             assert!(!check_reads(&db.begin_read(), &elements));
-            db.seal(|_| ()).expect("seal");
-            assert!(db.begin_read().is_sealed() && !check_reads(&db.begin_read(), &elements));
+            db.add_checksums(|_| ()).expect("seal");
+            assert!(db.begin_read().has_checksums() && !check_reads(&db.begin_read(), &elements));
         }
         if result.is_ok() {
             assert!(after > 2, "sealing takes several operations");
@@ -274,7 +274,7 @@ fn keys_that_are_out_of_order_get_no_checksums() {
         let at = bytes.windows(element.len()).position(|bytes| bytes == element).expect("the row");
         bytes[at] = b'z';
         let disk = disk_with(&bytes);
-        let error = open(&disk).expect("open").seal(|_| ()).expect_err("out of order");
+        let error = open(&disk).expect("open").add_checksums(|_| ()).expect_err("out of order");
         assert!(matches!(error, Error::Damaged(_)), "{error}");
         assert!(bytes_of(&disk) == bytes, "the file is unchanged");
     }
@@ -285,15 +285,15 @@ fn checksums_are_added_again_after_a_commit_without_them() {
     let (_, bytes, mut elements) = test_file();
     let disk = disk_with(&bytes);
     let raw = bolt::raw::RawFile::open(&disk, Path::new(PATH)).expect("open");
-    let patches = bolt::surgery::unseal(&raw).expect("meta pages");
+    let patches = bolt::surgery::remove_checksums(&raw).expect("meta pages");
     drop(raw);
     patches.iter().for_each(|patch| write(&disk, &patch.bytes, patch.page as usize * PAGE));
     let mut db = open(&disk).expect("open");
     // As after a commit by etcd, the pages that this commit does not touch keep their checksums.
     fill(&mut db, &mut elements, 9, 300).expect("commit");
-    assert!(!db.begin_read().is_sealed());
-    db.seal(|_| ()).expect("seal");
+    assert!(!db.begin_read().has_checksums());
+    db.add_checksums(|_| ()).expect("seal");
     drop(db);
     let tx = open(&disk).expect("open").begin_read();
-    assert!(tx.is_sealed() && !check_reads(&tx, &elements));
+    assert!(tx.has_checksums() && !check_reads(&tx, &elements));
 }

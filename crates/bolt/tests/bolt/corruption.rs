@@ -89,7 +89,7 @@ fn exercise(bytes: &[u8]) -> Result<(), Error> {
         let tx = bolt::open_read_only(&disk, Path::new(PATH))?;
         let problems = bolt::check(&tx);
         assert!(problems.is_empty(), "{problems:?}");
-        assert_eq!(bolt::misshapen_pages(&tx)?, []);
+        assert_eq!(bolt::malformed_pages(&tx)?, []);
     }
     Ok(())
 }
@@ -515,11 +515,11 @@ fn each_misshapen_page_is_reported_and_the_first_commit_rewrites_it() {
         assert_eq!(file.problems(), [""; 0]);
         let disk = disk_with(&file.bytes);
         let mut db = Db::open(disk, Path::new(PATH), options(1024)).expect("open");
-        let found = bolt::misshapen_pages(&db.begin_read()).expect("no damage");
+        let found = bolt::malformed_pages(&db.begin_read()).expect("no damage");
         assert_eq!(Vec::from_iter(found.iter().map(ToString::to_string)), [expected]);
         db.begin_write().expect("begin").commit().expect("commit");
         let tx = db.begin_read();
-        assert_eq!(bolt::misshapen_pages(&tx).expect("no damage"), []);
+        assert_eq!(bolt::malformed_pages(&tx).expect("no damage"), []);
         assert_eq!(bolt::stats(&tx).expect("no damage").children[0].own.rows, elements);
     };
     let mut file = HandcraftedFile::new(7, u64::MAX);

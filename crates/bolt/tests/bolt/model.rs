@@ -219,7 +219,7 @@ fn compare(bucket: &Bucket<'_>, model: &Model) {
 fn verify(tx: &ReadTx, model: &Model) {
     let problems = bolt::check(tx);
     assert!(problems.is_empty(), "{problems:?}");
-    assert_eq!(bolt::misshapen_pages(tx).expect("a sound tree"), []);
+    assert_eq!(bolt::malformed_pages(tx).expect("a sound tree"), []);
     compare(&tx.root().expect("root"), model);
 }
 
@@ -267,7 +267,7 @@ fn run(ops: &[Op]) {
             }
             Op::Reopen => {
                 // The first commits of a run are to a file without checksums.
-                db.seal(|_| ()).expect("seal");
+                db.add_checksums(|_| ()).expect("seal");
                 verify_copy(&db.begin_read(), &committed);
                 readers.clear();
                 drop(db);

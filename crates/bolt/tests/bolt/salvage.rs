@@ -49,7 +49,7 @@ fn collect(bucket: Bucket<'_>, path: &[Vec<u8>], elements: &mut Elements) {
 
 fn elements_of(db: &Db<MemDisk>) -> Elements {
     let tx = db.begin_read();
-    assert!(bolt::check(&tx).is_empty() && bolt::misshapen_pages(&tx).expect("sound").is_empty());
+    assert!(bolt::check(&tx).is_empty() && bolt::malformed_pages(&tx).expect("sound").is_empty());
     let mut elements = Elements::new();
     collect(tx.root().expect("a root"), &[], &mut elements);
     elements
@@ -70,7 +70,7 @@ impl SampleFile {
         let disk = MemDisk::new();
         let mut db = open(&disk);
         if has_checksums {
-            db.seal(|_| ()).expect("a seal");
+            db.add_checksums(|_| ()).expect("a seal");
         }
         let mut previous = Elements::new();
         for numbers in [0..300, 300..ELEMENTS - 3, ELEMENTS - 3..ELEMENTS] {
@@ -227,12 +227,12 @@ proptest! {
     /// Random bytes, misplaced pages, and truncation. With checksums, every loss is reported.
     #[test]
     fn any_corruption_is_survived(
-        is_sealed in any::<bool>(),
+        has_checksums in any::<bool>(),
         noise in prop::collection::vec((2..90_usize, 0..300_usize, prop::collection::vec(any::<u8>(), 1..40)), 0..8),
         moves in prop::collection::vec((2..90_usize, 2..90_usize), 0..4),
         cut in prop::option::weighted(0.2, 4 * PAGE_BYTES..90 * PAGE_BYTES),
     ) {
-        SampleFile::new(is_sealed).salvage(is_sealed, |bytes| {
+        SampleFile::new(has_checksums).salvage(has_checksums, |bytes| {
             for (page, at, noise) in noise {
                 bytes[page * PAGE_BYTES + at..][..noise.len()].copy_from_slice(&noise);
             }

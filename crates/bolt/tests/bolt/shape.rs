@@ -42,7 +42,7 @@ fn keys(tx: &ReadTx) -> Vec<Vec<u8>> {
 }
 
 fn is_well_shaped(tx: &ReadTx) -> bool {
-    bolt::misshapen_pages(tx).expect("a sound tree").is_empty()
+    bolt::malformed_pages(tx).expect("a sound tree").is_empty()
 }
 
 fn raw(disk: &MemDisk) -> RawFile {
@@ -68,12 +68,12 @@ fn pages(disk: &MemDisk, kind: PageKind) -> Vec<(u64, usize)> {
 /// Leaves one element of a page, or none.
 fn clear_elements(disk: &MemDisk, (page, count): (u64, usize), variant: u8) {
     let elements = [1..count, 0..count.saturating_sub(1), 0..count][usize::from(variant)].clone();
-    let patch = surgery::clear_rows(&raw(disk), page, elements).expect("a surgery").patch;
+    let patch = surgery::clear_elements(&raw(disk), page, elements).expect("a surgery").patch;
     overwrite(disk, page, &patch.bytes);
 }
 
 /// A tree in which every fifth branch has a single child.
-fn misshapen_tree() -> MemDisk {
+fn malformed_tree() -> MemDisk {
     let disk = deep_tree();
     for page in pages(&disk, PageKind::Branch).into_iter().rev().skip(1).step_by(5) {
         clear_elements(&disk, page, 0);
@@ -114,7 +114,7 @@ proptest! {
         let mut db = open(&disk);
         let before = keys(&db.begin_read());
         if adds_checksums {
-            db.seal(|_| ()).expect("a seal");
+            db.add_checksums(|_| ()).expect("a seal");
         }
         if has_verified_leaves {
             drop(db);
@@ -129,7 +129,7 @@ proptest! {
         let after = db.begin_read();
         prop_assert!(is_well_shaped(&after));
         prop_assert_eq!(keys(&after), before);
-        prop_assert_eq!(after.is_sealed(), adds_checksums);
+        prop_assert_eq!(after.has_checksums(), adds_checksums);
         db.begin_write().expect("a transaction").commit().expect("a commit");
         prop_assert_eq!(db.begin_read().txid(), after.txid(), "a sound tree is left alone");
     }
@@ -137,9 +137,9 @@ proptest! {
 
 #[test]
 fn a_crash_or_a_full_disk_during_the_rewrite_loses_nothing() {
-    let misshapen = misshapen_tree();
+    let malformed = malformed_tree();
     for after in 0.. {
-        let disk = misshapen.crashed();
+        let disk = malformed.crashed();
         let mut db = open(&disk);
         let before = keys(&db.begin_read());
         assert!(!is_well_shaped(&db.begin_read()));
@@ -162,7 +162,7 @@ fn a_crash_or_a_full_disk_during_the_rewrite_loses_nothing() {
 
 #[test]
 fn a_file_that_is_also_corrupted_is_left_as_it_is() {
-    let disk = misshapen_tree();
+    let disk = malformed_tree();
     let free = bolt::free_pages(&open(&disk).begin_read()).expect("a sound tree");
     let mut leaves = pages(&disk, PageKind::Leaf).into_iter().map(|(id, _)| id);
     let leaf = leaves.rfind(|id| !free.contains(id)).expect("a leaf in use");

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Seat;
+use super::MemberEntry;
 use crate::{Cluster, hex_id};
 
 /// The two sites of a switchover, as each member that stays stores them. The default value means
@@ -18,9 +18,9 @@ pub struct Announcement {
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
     /// The voters after the switchover.
-    pub staying: Vec<Seat>,
+    pub staying: Vec<MemberEntry>,
     /// The voters that are removed. The switchover is unfinished while one of them is a member.
-    pub leaving: Vec<Seat>,
+    pub leaving: Vec<MemberEntry>,
 }
 
 impl Announcement {
@@ -33,7 +33,7 @@ impl Announcement {
     }
 
     /// Whether a member is to stay, or has replaced one that is.
-    pub(super) fn is_staying(&self, member: &Seat) -> bool {
+    pub(super) fn is_staying(&self, member: &MemberEntry) -> bool {
         self.staying.iter().any(|other| other.overlaps(member))
     }
 

@@ -10,24 +10,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use known_bugs::known_bug;
 
 use super::succession::succeeds;
-use super::{Contact, Refusal, Report, Seat, Shortage, is_majority};
+use super::{Contact, FailoverRejection, MemberEntry, Report, Shortage, is_majority};
 
 /// What the command has found. It gathers a new one before each step.
 #[derive(Clone, Debug, Default)]
-pub struct Survey {
+pub struct ClusterStatus {
     /// The responses of the given endpoints.
     pub reports: Vec<Report>,
     /// How many of them have not responded.
     pub gaps: usize,
-    /// The responses at [`Survey::urls_to_ask`].
-    pub heard: Vec<Heard>,
+    /// The responses at [`ClusterStatus::urls_to_ask`].
+    pub probes: Vec<ProbeResponse>,
     /// The space that the given members lack, by their IDs.
     pub shortages: BTreeMap<u64, Shortage>,
 }
 
 /// A response that the command received directly from a client URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct ProbeResponse {
     /// The URL.
     pub url: String,
     /// The ID of the member that has responded; `None` if it requires authentication.
@@ -36,7 +36,7 @@ pub struct Heard {
     pub cluster_id: Option<u64>,
 }
 
-impl Survey {
+impl ClusterStatus {
     /// The response of a member.
     #[must_use]
     pub fn report(&self, id: u64) -> Option<&Report> {
@@ -59,7 +59,7 @@ impl Survey {
     }
 
     /// The members on any list and those in `earlier_members`, each as the newest list has it.
-    pub(super) fn members(&self, earlier_members: &[Seat]) -> Vec<Seat> {
+    pub(super) fn members(&self, earlier_members: &[MemberEntry]) -> Vec<MemberEntry> {
         // A failover starts a new Raft log, so its indexes are lower.
         let has_failed_over = |report: &Report| {
             let old_cluster_id = report.founding().map(|plan| plan.old_cluster_id);
@@ -70,11 +70,13 @@ impl Survey {
         if known_bug!("member-list-mismatch-ignored") {
             reports.truncate(1);
         }
-        Seat::merge(reports.into_iter().flat_map(|report| &report.members).chain(earlier_members))
+        MemberEntry::merge(
+            reports.into_iter().flat_map(|report| &report.members).chain(earlier_members),
+        )
     }
 
     /// Those of [`Self::members`] that are not given.
-    pub(super) fn absent(&self, earlier_members: &[Seat]) -> Vec<Seat> {
+    pub(super) fn absent(&self, earlier_members: &[MemberEntry]) -> Vec<MemberEntry> {
         let mut members = self.members(earlier_members);
         members.retain(|member| self.report(member.id).is_none());
         members
@@ -82,7 +84,7 @@ impl Survey {
 
     /// The responses that the standbys and the command have got from the URLs of a member, each
     /// with the cluster's ID if it shows that.
-    pub(super) fn responses_of(&self, member: &Seat) -> Vec<Option<u64>> {
+    pub(super) fn responses_of(&self, member: &MemberEntry) -> Vec<Option<u64>> {
         let mut responses = Vec::new();
         let mut urls: Vec<&String> = member.client_urls.iter().collect();
         for report in &self.reports {
@@ -93,19 +95,21 @@ impl Survey {
                 }
             }
         }
-        let is_relevant =
-            |response: &&Heard| urls.contains(&&response.url) && self.is_from(response, member);
-        responses.extend(self.heard.iter().filter(is_relevant).map(|response| response.cluster_id));
+        let is_relevant = |response: &&ProbeResponse| {
+            urls.contains(&&response.url) && self.is_from(response, member)
+        };
+        responses
+            .extend(self.probes.iter().filter(is_relevant).map(|response| response.cluster_id));
         responses
     }
 
-    pub(super) fn responds(&self, member: &Seat) -> bool {
+    pub(super) fn responds(&self, member: &MemberEntry) -> bool {
         !self.responses_of(member).is_empty()
     }
 
     /// Whether a response may come from this member, or from one that has replaced it. Its client
     /// URL may also lead to a given standby, or to an unrelated cluster on the operator's machine.
-    fn is_from(&self, response: &Heard, member: &Seat) -> bool {
+    fn is_from(&self, response: &ProbeResponse, member: &MemberEntry) -> bool {
         let (Some(member_id), Some(response_cluster_id)) =
             (response.member_id, response.cluster_id)
         else {
@@ -133,31 +137,31 @@ impl Survey {
 
     /// Checks that all given members respond, are in one cluster, and have not been replaced.
     /// Returns the report of the one that has applied the most.
-    pub(super) fn check(&self) -> Result<&Report, Refusal> {
+    pub(super) fn check(&self) -> Result<&Report, FailoverRejection> {
         if self.gaps > 0 {
-            return Err(Refusal::Unanswered);
+            return Err(FailoverRejection::Unanswered);
         }
         let newest = self.reports.iter().max_by_key(|report| report.applied);
-        let newest = newest.ok_or(Refusal::Unanswered)?;
+        let newest = newest.ok_or(FailoverRejection::Unanswered)?;
         if let Some(other) =
             self.reports.iter().find(|report| report.cluster_id != newest.cluster_id)
         {
-            return Err(Refusal::OtherCluster(other.name(), newest.name()));
+            return Err(FailoverRejection::OtherCluster(other.name(), newest.name()));
         }
         self.check_no_duplicates()?;
         let members = self.members(&[]);
         match self.reports.iter().find(|report| members.iter().all(|member| member.id != report.id))
         {
-            Some(report) => Err(Refusal::NotListed(report.name())),
+            Some(report) => Err(FailoverRejection::NotListed(report.name())),
             None => Ok(newest),
         }
     }
 
     /// Checks that no two endpoints lead to the same member.
-    pub(super) fn check_no_duplicates(&self) -> Result<(), Refusal> {
+    pub(super) fn check_no_duplicates(&self) -> Result<(), FailoverRejection> {
         let mut ids = BTreeSet::new();
         match self.reports.iter().find(|report| !ids.insert(report.id)) {
-            Some(report) => Err(Refusal::Twice(report.name())),
+            Some(report) => Err(FailoverRejection::Twice(report.name())),
             None => Ok(()),
         }
     }
@@ -165,13 +169,13 @@ impl Survey {
     /// Checks that none of these members reports a cluster ID outside `expected`.
     pub(super) fn check_cluster_of(
         &self,
-        members: &[Seat],
+        members: &[MemberEntry],
         expected: &[u64],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), FailoverRejection> {
         members.iter().try_for_each(|member| {
             let mut ids = self.responses_of(member).into_iter().flatten();
             match ids.find(|id| !expected.contains(id)) {
-                Some(id) => Err(Refusal::Elsewhere(member.to_string(), id)),
+                Some(id) => Err(FailoverRejection::Elsewhere(member.to_string(), id)),
                 None => Ok(()),
             }
         })
@@ -181,16 +185,16 @@ impl Survey {
 /// Checks that `without` names only members in `absent`, and each of those that `must_be_named`.
 pub(super) fn check_without(
     without: &[String],
-    absent: &[Seat],
-    must_be_named: impl Fn(&Seat) -> bool,
-) -> Result<(), Refusal> {
+    absent: &[MemberEntry],
+    must_be_named: impl Fn(&MemberEntry) -> bool,
+) -> Result<(), FailoverRejection> {
     if let Some(name) =
         without.iter().find(|name| !absent.iter().any(|member| member.has_name_or_id(name)))
     {
-        return Err(Refusal::Unknown(name.clone()));
+        return Err(FailoverRejection::Unknown(name.clone()));
     }
     match absent.iter().find(|member| must_be_named(member) && !member.is_among(without)) {
-        Some(member) => Err(Refusal::Forgotten(member.to_string())),
+        Some(member) => Err(FailoverRejection::Forgotten(member.to_string())),
         None => Ok(()),
     }
 }

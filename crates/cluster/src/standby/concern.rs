@@ -1,6 +1,6 @@
 //! Problems of the standbys that need an operator's attention, besides replication lag.
 
-use super::{Contact, Listing, Refusal, Report, Seat, Shortage, Survey};
+use super::{ClusterStatus, Contact, FailoverRejection, Listing, MemberEntry, Report, Shortage};
 
 /// A state that needs an operator. The strings in the variants are the names of members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +35,7 @@ pub enum Concern {
     NoSpace(String, Shortage),
     /// A switchover would be rejected for this reason.
     #[error(transparent)]
-    Obstacle(Refusal),
+    Blocked(FailoverRejection),
 }
 
 impl Concern {
@@ -43,11 +43,11 @@ impl Concern {
     /// it.
     #[must_use]
     pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Obstacle(Refusal::ListsDiffer(..)))
+        matches!(self, Self::Blocked(FailoverRejection::ListsDiffer(..)))
     }
 }
 
-impl Survey {
+impl ClusterStatus {
     /// The most severe problem of each member, without duplicates.
     #[must_use]
     pub fn concerns(&self) -> Vec<Concern> {
@@ -99,7 +99,7 @@ impl Survey {
                 && Some(report.cluster_id) != old_cluster_id
         };
         let reporting = self.reports.iter().find(is_other_cluster);
-        let is_elsewhere = |member: &&Seat| {
+        let is_elsewhere = |member: &&MemberEntry| {
             member_report.cluster_of(member).is_some_and(|id| id != member_report.cluster_id)
         };
         let listed = member_report.members.iter().find(is_elsewhere);
@@ -110,7 +110,7 @@ impl Survey {
             return Some(Concern::Apart(member_report.name(), other.to_string()));
         }
         if let Some(successor) = &member_report.successor {
-            return Some(Concern::Obstacle(Refusal::Superseded(
+            return Some(Concern::Blocked(FailoverRejection::Superseded(
                 member_report.name(),
                 successor.cluster_id,
             )));
@@ -144,7 +144,7 @@ impl Survey {
             [member_report.name(), others.find(|other| other.differs_from(&listing))?.name()];
         names.sort();
         let [first, second] = names;
-        Some(Concern::Obstacle(Refusal::ListsDiffer(first, second)))
+        Some(Concern::Blocked(FailoverRejection::ListsDiffer(first, second)))
     }
 
     /// From the first promotion of a switchover to its last step, the given members share the votes
@@ -152,7 +152,7 @@ impl Survey {
     /// given counts, unless it may be at an endpoint that has not responded.
     fn switchover_problem(&self, member_report: &Report) -> Option<Concern> {
         let mut others = member_report.members.iter().filter(|member| self.is_other_voter(member));
-        let is_leaving = |member: &&Seat| {
+        let is_leaving = |member: &&MemberEntry| {
             member_report
                 .unfinished_switchover()
                 .is_some_and(|announcement| announcement.is_leaving(member.id))
@@ -167,7 +167,7 @@ impl Survey {
         if is_voter { Some(Concern::UnfinishedMove(other.to_string())) } else { None }
     }
 
-    fn is_other_voter(&self, member: &Seat) -> bool {
+    fn is_other_voter(&self, member: &MemberEntry) -> bool {
         !member.is_learner && self.report(member.id).is_none()
     }
 }

@@ -33,19 +33,19 @@ const ROUND_TIMEOUTS_MAX: u32 = 4;
 
 /// The timeouts of failover detection.
 #[derive(Clone, Copy, Debug)]
-pub struct LookoutLimits {
+pub struct DetectorLimits {
     /// A leader that has sent nothing for longer counts as lost.
     pub silence: Duration,
     /// The request timeout.
-    pub question: Duration,
+    pub request: Duration,
     /// The timeout for a request to a voter while clients wait. A voter that a switchover has
     /// promoted is in the same site, and one of the primary site is often down after an election.
-    pub hurried_question: Duration,
+    pub urgent_request: Duration,
 }
 
-/// A request for `/members`. Each needs one call of [`Lookout::on_answer`].
+/// A request for `/members`. Each needs one call of [`FailoverDetector::on_answer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct MembersRequest {
     /// The peer URL to query.
     pub url: String,
     /// How long to wait for the response.
@@ -55,10 +55,10 @@ pub struct Question {
 
 /// Another member's `/members` response.
 #[derive(Clone, Debug)]
-pub struct Sighting {
+pub struct MembersResponse {
     /// The ID and the members of its cluster.
     pub cluster: Cluster,
-    /// Its [`Lookout::successor_id`].
+    /// Its [`FailoverDetector::successor_id`].
     pub successor: Option<u64>,
 }
 
@@ -103,9 +103,9 @@ struct SuccessorReport {
 /// The failover detector; see the module documentation. All times must come from one clock that
 /// includes suspends, and `local_cluster` is the cluster as the member has applied it.
 #[derive(Debug)]
-pub struct Lookout {
+pub struct FailoverDetector {
     is_standby: bool,
-    limits: LookoutLimits,
+    limits: DetectorLimits,
     successor: Option<Successor>,
     voter_report: Option<SuccessorReport>,
     announcement: Announcement,
@@ -121,13 +121,13 @@ pub struct Lookout {
     has_polled: bool,
 }
 
-impl Lookout {
+impl FailoverDetector {
     /// Creates the detector at startup. `successor` is what an earlier run in this cluster has
     /// stored.
     #[must_use]
     pub fn new(
         is_standby: bool,
-        limits: LookoutLimits,
+        limits: DetectorLimits,
         successor: Option<Successor>,
         now: Duration,
     ) -> Self {
@@ -214,8 +214,8 @@ impl Lookout {
     }
 
     /// Whether a member with `--standby` passes a peer's message to Raft. If not, it drops the
-    /// message, and calls [`Lookout::poll`]. A voter accepts all messages, because its leader may
-    /// need it for a quorum, unless a switchover is unfinished.
+    /// message, and calls [`FailoverDetector::poll`]. A voter accepts all messages, because its
+    /// leader may need it for a quorum, unless a switchover is unfinished.
     ///
     /// A snapshot always passes: it only follows messages that have passed, and is costly to
     /// resend.
@@ -247,13 +247,13 @@ impl Lookout {
     }
 
     /// Begins a round if one is due, and returns its requests. Call it after each response, at
-    /// [`Lookout::due_at`], and when the members or the connections to them have changed.
+    /// [`FailoverDetector::due_at`], and when the members or the connections to them have changed.
     pub fn poll(
         &mut self,
         local_cluster: &Cluster,
         is_connected: impl Fn(u64) -> bool,
         now: Duration,
-    ) -> Vec<Question> {
+    ) -> Vec<MembersRequest> {
         self.is_switching_over = self.is_in_switchover(local_cluster);
         let is_local_listed = local_cluster.member(local_cluster.local_id()).is_some();
         let is_first_round = self.is_standby && is_local_listed && !self.has_polled;
@@ -273,7 +273,7 @@ impl Lookout {
             .chain(self.voter_report.iter().map(|report| &report.url))
             .cloned()
             .collect();
-        let mut requests = self.query(local_cluster, &successor_urls, self.limits.question);
+        let mut requests = self.query(local_cluster, &successor_urls, self.limits.request);
         for member in
             local_cluster.members().filter(|member| queries_all || !is_connected(member.id))
         {
@@ -292,7 +292,8 @@ impl Lookout {
         requests
     }
 
-    /// When [`Lookout::poll`] must be called again, if it has just been called with this time.
+    /// When [`FailoverDetector::poll`] must be called again, if it has just been called with this
+    /// time.
     #[must_use]
     pub fn due_at(&self, now: Duration) -> Option<Duration> {
         if self.round.is_none() && self.due_at > now { Some(self.due_at) } else { None }
@@ -303,10 +304,10 @@ impl Lookout {
     pub fn on_answer(
         &mut self,
         local_cluster: &Cluster,
-        request: Question,
-        response: Option<Sighting>,
+        request: MembersRequest,
+        response: Option<MembersResponse>,
         now: Duration,
-    ) -> Vec<Question> {
+    ) -> Vec<MembersRequest> {
         let is_trusted = self.trusts_voter_report(local_cluster, &request.url);
         if request.round != self.rounds_started {
             return Vec::new();
@@ -320,7 +321,7 @@ impl Lookout {
             response = None;
         }
         match response {
-            Some(Sighting { cluster, successor }) if cluster.id() == local_cluster.id() => {
+            Some(MembersResponse { cluster, successor }) if cluster.id() == local_cluster.id() => {
                 let is_voter = cluster.voters().any(|voter| voter.peer_urls.contains(&url));
                 if is_voter
                     && is_trusted
@@ -338,7 +339,7 @@ impl Lookout {
                     }
                 }
             }
-            Some(Sighting { cluster, .. }) => {
+            Some(MembersResponse { cluster, .. }) => {
                 let detected =
                     Successor::recognize(local_cluster, &cluster, &url, self.successor.as_ref());
                 if let Some(detected) = detected {
@@ -362,11 +363,11 @@ impl Lookout {
         requests
     }
 
-    fn query_member(&mut self, local_cluster: &Cluster, member: &Member) -> Vec<Question> {
+    fn query_member(&mut self, local_cluster: &Cluster, member: &Member) -> Vec<MembersRequest> {
         let is_urgent = self.round.as_ref().is_some_and(|round| round.is_urgent);
         let timeout = match is_urgent && !member.is_learner && member.id != self.leader {
-            true => self.limits.hurried_question,
-            false => self.limits.question,
+            true => self.limits.urgent_request,
+            false => self.limits.request,
         };
         self.query(local_cluster, &member.peer_urls, timeout)
     }
@@ -377,7 +378,7 @@ impl Lookout {
         local_cluster: &Cluster,
         urls: &[String],
         timeout: Duration,
-    ) -> Vec<Question> {
+    ) -> Vec<MembersRequest> {
         let Some(round) = &mut self.round else { return Vec::new() };
         let local = local_cluster.member(local_cluster.local_id());
         let mut requests = Vec::new();
@@ -386,7 +387,7 @@ impl Lookout {
         {
             if round.queried_urls.len() < QUERIES_MAX && round.queried_urls.insert(url.clone()) {
                 round.pending_requests += 1;
-                requests.push(Question {
+                requests.push(MembersRequest {
                     url: url.clone(),
                     limit: timeout,
                     round: self.rounds_started,
@@ -398,7 +399,7 @@ impl Lookout {
 
     fn end_round(&mut self, local_cluster: &Cluster, now: Duration) {
         let Some(round) = self.round.take() else { return };
-        if now.saturating_sub(round.started_at) > self.limits.question * ROUND_TIMEOUTS_MAX {
+        if now.saturating_sub(round.started_at) > self.limits.request * ROUND_TIMEOUTS_MAX {
             if self.leader_gate == LeaderGate::InRound {
                 self.leader_gate = LeaderGate::RoundDue { queries_all: true };
             }

@@ -6,7 +6,7 @@
 
 /// A member of the old cluster that has responded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Witness {
+pub struct OldMember {
     /// Its display name.
     pub name: String,
     /// The revision of its store.
@@ -43,9 +43,9 @@ pub enum Doubt {
 
 /// What the command lists, and what it may claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct LostWrites {
     /// The index of the member whose writes are listed.
-    pub witness: usize,
+    pub old_member: usize,
     /// Whether it is proved that the old cluster has acknowledged no write after that member's
     /// revision.
     pub is_proved: bool,
@@ -53,26 +53,26 @@ pub struct Verdict {
     pub doubts: Vec<Doubt>,
 }
 
-impl Verdict {
+impl LostWrites {
     /// Checks the old members. `kept_revision` and `source` are those of the failover's plan.
     /// Returns `None` if none has responded.
     #[must_use]
-    pub fn new(members: &[Witness], kept_revision: i64, source: Option<u64>) -> Option<Self> {
-        let problem = |member: &Witness| member.check(kept_revision, source);
-        let rank = |member: &Witness| {
+    pub fn new(members: &[OldMember], kept_revision: i64, source: Option<u64>) -> Option<Self> {
+        let problem = |member: &OldMember| member.check(kept_revision, source);
+        let rank = |member: &OldMember| {
             (member.revision, problem(member).is_none(), member.members.is_some())
         };
         let (index, best) =
             members.iter().enumerate().max_by_key(|(_, candidate)| rank(candidate))?;
         // A member restarted with `--force-new-cluster` has its own history, about which the others
         // prove nothing.
-        let is_forced = |member: &Witness| matches!(problem(member), Some(Doubt::Forced(_)));
+        let is_forced = |member: &OldMember| matches!(problem(member), Some(Doubt::Forced(_)));
         let is_proved = problem(best).is_none() && !members.iter().any(is_forced);
         let others = members.iter().filter(|member| *member != best).filter_map(problem);
         let others =
             others.filter(|problem| matches!(problem, Doubt::Forced(_) | Doubt::Earlier(..)));
         let problems = problem(best).into_iter().chain(others).collect();
-        Some(Self { witness: index, is_proved, doubts: problems })
+        Some(Self { old_member: index, is_proved, doubts: problems })
     }
 
     /// Whether the members themselves give reason to think that the list is incomplete.
@@ -82,7 +82,7 @@ impl Verdict {
     }
 }
 
-impl Witness {
+impl OldMember {
     fn check(&self, kept_revision: i64, source: Option<u64>) -> Option<Doubt> {
         let name = self.name.clone();
         match (&self.members, source) {

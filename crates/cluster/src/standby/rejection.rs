@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// release, so these keep their form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Refusal {
+pub enum FailoverRejection {
     /// One of the given endpoints has not responded.
     #[error("not all endpoints answer; the lines above say what to do")]
     Unanswered,
@@ -98,7 +98,7 @@ pub enum Refusal {
         "the first site is back, and the cluster that {0} has founded has never served. To abandon it, stop {0}, move its data directory away, and remove and add it anew at the first site. Do the same for any standby that has followed it"
     )]
     SiteIsBack(String),
-    /// Like [`Refusal::SiteIsBack`]. The fields are the responding member and the source.
+    /// Like [`FailoverRejection::SiteIsBack`]. The fields are the responding member and the source.
     #[error(
         "{0} answers again, and may have newer data. The cluster that {1} has founded has never served. To abandon it, stop {1}, move its data directory away, and remove and add it anew at the first site. Do the same for any standby that has followed it. To give up the newer data instead, stop {0}, and run this command again"
     )]
@@ -154,7 +154,7 @@ pub enum Refusal {
     TooFew(usize),
 }
 
-impl Refusal {
+impl FailoverRejection {
     /// Whether the operator should abandon a failover that has begun.
     #[must_use]
     pub fn abandons_takeover(&self) -> bool {

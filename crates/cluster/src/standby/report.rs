@@ -8,7 +8,7 @@ use known_bugs::known_bug;
 use serde::{Deserialize, Serialize};
 
 use super::takeover::Plan;
-use super::{Announcement, Refusal, Shortage};
+use super::{Announcement, FailoverRejection, Shortage};
 use crate::{Cluster, Contact, Member, hex, hex_id, is_majority};
 
 /// The response of the `/standby` endpoint. It has the fields that [`Report`] cannot gain, because
@@ -47,7 +47,7 @@ pub struct Report {
     /// Whether any member has an alarm.
     pub has_alarm: bool,
     /// The members, each with the result of the latest probe.
-    pub members: Vec<Seat>,
+    pub members: Vec<MemberEntry>,
     /// The failover that created its cluster, if it took part.
     pub takeover: Option<Plan>,
     /// The other members' latest responses from their `/members` peer endpoint.
@@ -68,14 +68,14 @@ pub struct Report {
 impl Report {
     /// The entry of a member in this one's list.
     #[must_use]
-    pub fn seat(&self, id: u64) -> Option<&Seat> {
+    pub fn seat(&self, id: u64) -> Option<&MemberEntry> {
         self.members.iter().find(|member| member.id == id)
     }
 
     /// The member's name, or else its ID.
     #[must_use]
     pub fn name(&self) -> String {
-        self.seat(self.id).map_or_else(|| hex(self.id), Seat::to_string)
+        self.seat(self.id).map_or_else(|| hex(self.id), MemberEntry::to_string)
     }
 
     /// The failover that created its current cluster. The record of a failover can outlast the data
@@ -93,7 +93,7 @@ impl Report {
     }
 
     /// The cluster ID that a member has reported to this one, if any.
-    pub(super) fn cluster_of(&self, member: &Seat) -> Option<u64> {
+    pub(super) fn cluster_of(&self, member: &MemberEntry) -> Option<u64> {
         match member.contact {
             Contact::Standby(id) => Some(id),
             _ => self
@@ -104,9 +104,9 @@ impl Report {
         }
     }
 
-    pub(super) fn check_disks(&self) -> Result<(), Refusal> {
+    pub(super) fn check_disks(&self) -> Result<(), FailoverRejection> {
         match &self.disk_fault {
-            Some(fault) => Err(Refusal::Disk(self.name(), fault.clone())),
+            Some(fault) => Err(FailoverRejection::Disk(self.name(), fault.clone())),
             None => Ok(()),
         }
     }
@@ -126,14 +126,14 @@ pub struct Listing {
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
     /// Its list.
-    pub members: Vec<Seat>,
+    pub members: Vec<MemberEntry>,
 }
 
 impl Listing {
     /// The listing of the member `id`, which reported this cluster.
     #[must_use]
     pub fn new(id: u64, cluster: &Cluster) -> Self {
-        let members = cluster.members().cloned().map(Seat::from).collect();
+        let members = cluster.members().cloned().map(MemberEntry::from).collect();
         Self { id, cluster_id: cluster.id(), members }
     }
 
@@ -147,7 +147,7 @@ impl Listing {
 
     pub(super) fn name(&self) -> String {
         let local = self.members.iter().find(|member| member.id == self.id);
-        local.map_or_else(|| hex(self.id), Seat::to_string)
+        local.map_or_else(|| hex(self.id), MemberEntry::to_string)
     }
 
     fn configuration(&self) -> BTreeSet<MemberConfig<'_>> {
@@ -187,10 +187,10 @@ impl KnownSuccessor {
     /// If its voters are not known, all standbys count as such.
     pub(super) fn may_have_served(
         &self,
-        members: &[Seat],
-        is_non_participant: impl Fn(&Seat) -> bool,
+        members: &[MemberEntry],
+        is_non_participant: impl Fn(&MemberEntry) -> bool,
     ) -> bool {
-        let (mut non_participants, others): (Vec<&Seat>, Vec<&Seat>) =
+        let (mut non_participants, others): (Vec<&MemberEntry>, Vec<&MemberEntry>) =
             members.iter().partition(|member| is_non_participant(member));
         let possible_voters = if self.peer_urls.is_empty() {
             others.iter().filter(|member| member.is_learner).count()
@@ -207,7 +207,7 @@ impl KnownSuccessor {
 
 /// A member in a list. It is displayed as its name, or else its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct MemberEntry {
     /// Its ID.
     #[serde(with = "hex_id")]
     pub id: u64,
@@ -223,7 +223,7 @@ pub struct Seat {
     pub contact: Contact,
 }
 
-impl Seat {
+impl MemberEntry {
     pub(super) fn has_name_or_id(&self, name: &str) -> bool {
         name == self.to_string() || name == hex(self.id)
     }
@@ -252,19 +252,19 @@ impl Seat {
     }
 }
 
-impl From<Member> for Seat {
+impl From<Member> for MemberEntry {
     fn from(Member { id, peer_urls, is_learner, name, client_urls }: Member) -> Self {
         Self { id, name, peer_urls, client_urls, is_learner, contact: Contact::Silent }
     }
 }
 
-impl From<Seat> for Member {
-    fn from(Seat { id, name, peer_urls, client_urls, is_learner, .. }: Seat) -> Self {
+impl From<MemberEntry> for Member {
+    fn from(MemberEntry { id, name, peer_urls, client_urls, is_learner, .. }: MemberEntry) -> Self {
         Self { id, peer_urls, is_learner, name, client_urls }
     }
 }
 
-impl fmt::Display for Seat {
+impl fmt::Display for MemberEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.name.is_empty() { write!(f, "{:x}", self.id) } else { f.write_str(&self.name) }
     }

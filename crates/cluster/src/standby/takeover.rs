@@ -1,7 +1,7 @@
 //! Failover (`etcdctl standby takeover`): the standbys become the voters of a new cluster, with the
 //! data of the most up-to-date one, the *source*.
 //!
-//! The command, a [`Takeover`], makes a [`Plan`], and sends it first to the source, then to the
+//! The command, a [`Failover`], makes a [`Plan`], and sends it first to the source, then to the
 //! *followers*. Each checks it again with [`Plan::accept`]. All of them vote from the start, and
 //! each leaves the old cluster only once, so two plans with the same members cannot both get a
 //! quorum (split brain).
@@ -19,10 +19,10 @@ use known_bugs::known_bug;
 use serde::{Deserialize, Serialize};
 
 pub use self::loss::Loss;
-pub use self::steps::{Ending, Step, Takeover};
+pub use self::steps::{Failover, FollowUp, Step};
 use super::cluster_status::check_without;
 use super::succession::successor_id;
-use super::{Contact, Refusal, Report, Seat, Survey, is_majority};
+use super::{ClusterStatus, Contact, FailoverRejection, MemberEntry, Report, is_majority};
 use crate::{Cluster, Member, cluster_id, hex, hex_id, parse_urls};
 
 /// The minimum revision bump.
@@ -51,21 +51,26 @@ pub struct Plan {
     /// The first revision of the new cluster, which is also its compact revision.
     pub new_revision: i64,
     /// The members of the new cluster. They keep their IDs.
-    pub members: Vec<Seat>,
+    pub members: Vec<MemberEntry>,
     /// The other members on the lists of any of them. Earlier releases do not record these.
     #[serde(default)]
-    pub left_behind: Vec<Seat>,
+    pub left_behind: Vec<MemberEntry>,
 }
 
 impl Plan {
     /// Plans a new failover.
-    fn new(status: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
+    fn new(
+        status: &ClusterStatus,
+        without: &[String],
+        seed: u64,
+    ) -> Result<Self, FailoverRejection> {
         let newest = status.check()?;
         let left_behind = Self::check_absent(status, without, newest.cluster_id)?;
         Self::check_successors(status, None)?;
         // A follower that rejected the plan later would leave the source in a cluster of its own.
         status.reports.iter().try_for_each(Report::check_disks)?;
-        let source = Self::choose_source(status)?.ok_or_else(|| Refusal::Damaged(newest.name()))?;
+        let source = Self::choose_source(status)?
+            .ok_or_else(|| FailoverRejection::Damaged(newest.name()))?;
         let age_seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
         let max_revision =
             status.reports.iter().fold(0, |highest, report| report.revision.max(highest));
@@ -79,7 +84,7 @@ impl Plan {
             kept_revision: source.revision,
             new_revision: max_revision
                 .saturating_add(REVISION_BUMP_MIN + age_seconds * REVISION_BUMP_PER_SECOND),
-            members: reporting.map(|member| Seat { is_learner: false, ..member }).collect(),
+            members: reporting.map(|member| MemberEntry { is_learner: false, ..member }).collect(),
             left_behind,
         })
     }
@@ -87,16 +92,16 @@ impl Plan {
     /// Checks that no standby is forgotten, and that the members which are not given are gone.
     /// Returns those.
     fn check_absent(
-        status: &Survey,
+        status: &ClusterStatus,
         without: &[String],
         current_cluster_id: u64,
-    ) -> Result<Vec<Seat>, Refusal> {
+    ) -> Result<Vec<MemberEntry>, FailoverRejection> {
         // Until a cluster has served, its voters are standbys, and the primary site is still what
         // it takes over from.
         let earlier_plan = Self::unfinished_failover(status);
         let absent =
             status.absent(earlier_plan.map(|plan| &plan.left_behind[..]).unwrap_or_default());
-        let is_standby = |member: &Seat| {
+        let is_standby = |member: &MemberEntry| {
             let mut switchovers = status.reports.iter().filter_map(Report::unfinished_switchover);
             member.is_learner
                 || earlier_plan.is_some_and(|plan| plan.has_member(member.id))
@@ -111,12 +116,12 @@ impl Plan {
             ],
         )?;
         if status.is_quorum() {
-            return Err(Refusal::HasQuorum);
+            return Err(FailoverRejection::HasQuorum);
         }
         match absent.iter().find(|member| status.responds(member)) {
-            Some(member) => Err(Refusal::Answers(member.to_string())),
+            Some(member) => Err(FailoverRejection::Answers(member.to_string())),
             None if status.reports.iter().any(|report| report.has_quorum) => {
-                Err(Refusal::HasQuorum)
+                Err(FailoverRejection::HasQuorum)
             }
             None => Ok(absent),
         }
@@ -124,21 +129,24 @@ impl Plan {
 
     /// Checks that no given member knows of a successor cluster, other than `expected_id`, that may
     /// have served.
-    fn check_successors(status: &Survey, expected_id: Option<u64>) -> Result<(), Refusal> {
+    fn check_successors(
+        status: &ClusterStatus,
+        expected_id: Option<u64>,
+    ) -> Result<(), FailoverRejection> {
         let members = status.members(&[]);
         for report in &status.reports {
             if let Some(successor) = &report.successor
                 && Some(successor.cluster_id) != expected_id
                 && successor.may_have_served(&members, |member| status.report(member.id).is_some())
             {
-                return Err(Refusal::Superseded(report.name(), successor.cluster_id));
+                return Err(FailoverRejection::Superseded(report.name(), successor.cluster_id));
             }
         }
         Ok(())
     }
 
     /// The most up-to-date member whose data is intact.
-    fn choose_source(status: &Survey) -> Result<Option<&Report>, Refusal> {
+    fn choose_source(status: &ClusterStatus) -> Result<Option<&Report>, FailoverRejection> {
         let mut intact = status.reports.iter().filter(|report| !report.is_damaged);
         if known_bug!("failover-from-stale-standby") {
             return Ok(intact.max_by_key(|report| report.id));
@@ -147,21 +155,21 @@ impl Plan {
             intact.clone().max_by_key(|report| (report.applied, report.revision, report.id));
         let Some(source) = source else { return Ok(None) };
         match intact.find(|report| report.revision > source.revision) {
-            Some(other) => Err(Refusal::Diverged(other.name(), source.name())),
+            Some(other) => Err(FailoverRejection::Diverged(other.name(), source.name())),
             None => Ok(Some(source)),
         }
     }
 
     /// The failover that created the cluster of the given members, if none of them shows that this
     /// cluster has served.
-    fn unfinished_failover(status: &Survey) -> Option<&Self> {
+    fn unfinished_failover(status: &ClusterStatus) -> Option<&Self> {
         let plan = status.reports.iter().find_map(Report::founding)?;
         if plan.has_served(status) { None } else { Some(plan) }
     }
 
     /// Whether a given member shows that the new cluster has had a quorum. Its log begins with one
     /// entry for each member.
-    fn has_served(&self, status: &Survey) -> bool {
+    fn has_served(&self, status: &ClusterStatus) -> bool {
         let mut in_new_cluster =
             status.reports.iter().filter(|report| report.cluster_id == self.cluster_id);
         in_new_cluster.any(|report| report.has_quorum || report.applied > self.members.len() as u64)
@@ -170,9 +178,10 @@ impl Plan {
     /// The members that a member queries for [`Plan::accept`]: those of this plan, those that it
     /// knows, and those that the others know.
     #[must_use]
-    pub fn members_to_ask(&self, local_view: &Cluster) -> Vec<Seat> {
-        let local_view: Vec<Seat> = local_view.members().cloned().map(Seat::from).collect();
-        Seat::merge(self.members.iter().chain(&local_view).chain(&self.left_behind))
+    pub fn members_to_ask(&self, local_view: &Cluster) -> Vec<MemberEntry> {
+        let local_view: Vec<MemberEntry> =
+            local_view.members().cloned().map(MemberEntry::from).collect();
+        MemberEntry::merge(self.members.iter().chain(&local_view).chain(&self.left_behind))
     }
 
     /// Decides whether a member leaves its cluster for this plan. It must have built the report
@@ -180,12 +189,12 @@ impl Plan {
     ///
     /// # Errors
     /// If the member rejects the plan.
-    pub fn accept(&self, local: &Report) -> Result<(), Refusal> {
+    pub fn accept(&self, local: &Report) -> Result<(), FailoverRejection> {
         if !self.is_valid() || !self.has_member(local.id) {
-            return Err(Refusal::Invalid);
+            return Err(FailoverRejection::Invalid);
         }
         if local.cluster_id != self.old_cluster_id || self.has_competing_successor(local) {
-            return Err(Refusal::Overtaken(local.name()));
+            return Err(FailoverRejection::Overtaken(local.name()));
         }
         local.check_disks()?;
         if local.id == self.source {
@@ -199,35 +208,37 @@ impl Plan {
     fn has_competing_successor(&self, local: &Report) -> bool {
         let contacts = [self.old_cluster_id, self.cluster_id].map(Contact::Standby);
         let is_non_participant =
-            |member: &Seat| member.id == local.id || contacts.contains(&member.contact);
+            |member: &MemberEntry| member.id == local.id || contacts.contains(&member.contact);
         local.successor.as_ref().is_some_and(|successor| {
             successor.cluster_id != self.cluster_id
                 && successor.may_have_served(&local.members, is_non_participant)
         })
     }
 
-    fn accept_as_source(&self, local: &Report) -> Result<(), Refusal> {
+    fn accept_as_source(&self, local: &Report) -> Result<(), FailoverRejection> {
         self.check_primary_site_down(local)?;
         if local.revision != self.kept_revision || local.is_damaged {
-            return Err(Refusal::Changed(local.name()));
+            return Err(FailoverRejection::Changed(local.name()));
         }
         if known_bug!("concurrent-failovers") {
             return Ok(());
         }
         self.other_members(local).try_for_each(|member| match member.contact {
             Contact::Standby(id) if id == self.old_cluster_id => Ok(()),
-            Contact::Standby(_) | Contact::Busy => Err(Refusal::Overtaken(member.to_string())),
+            Contact::Standby(_) | Contact::Busy => {
+                Err(FailoverRejection::Overtaken(member.to_string()))
+            }
             Contact::Silent | Contact::Ordinary => {
-                Err(Refusal::Unreachable(local.name(), member.to_string()))
+                Err(FailoverRejection::Unreachable(local.name(), member.to_string()))
             }
         })
     }
 
-    fn accept_as_follower(&self, local: &Report) -> Result<(), Refusal> {
+    fn accept_as_follower(&self, local: &Report) -> Result<(), FailoverRejection> {
         let has_joined_new_cluster =
-            |member: &&Seat| member.contact == Contact::Standby(self.cluster_id);
+            |member: &&MemberEntry| member.contact == Contact::Standby(self.cluster_id);
         match self.other_members(local).filter(has_joined_new_cluster).count() {
-            0 => Err(Refusal::NotFounded(local.name())),
+            0 => Err(FailoverRejection::NotFounded(local.name())),
             // The new cluster serves already, so it no longer matters whether the primary site is
             // back.
             in_new_cluster if is_majority(in_new_cluster, self.members.len()) => Ok(()),
@@ -236,21 +247,21 @@ impl Plan {
     }
 
     /// Checks that the primary site has not come back since the source left it.
-    fn check_not_outdated(&self, local: &Report) -> Result<(), Refusal> {
+    fn check_not_outdated(&self, local: &Report) -> Result<(), FailoverRejection> {
         let rejection = if self.check_primary_site_down(local).is_err() {
-            Refusal::SiteIsBack(self.source_name())
+            FailoverRejection::SiteIsBack(self.source_name())
         } else if self.is_older_than(local) {
-            Refusal::Newer(local.name(), self.source_name())
+            FailoverRejection::Newer(local.name(), self.source_name())
         } else {
             return Ok(());
         };
         // Only a cluster that has never had a majority can be abandoned without a loss.
         let is_in_old_cluster =
-            |member: &&Seat| member.contact == Contact::Standby(self.old_cluster_id);
+            |member: &&MemberEntry| member.contact == Contact::Standby(self.old_cluster_id);
         let old_cluster_count = 1 + self.other_members(local).filter(is_in_old_cluster).count();
         let may_have_served =
             is_majority(self.members.len().saturating_sub(old_cluster_count), self.members.len());
-        Err(if may_have_served { Refusal::InDoubt(local.name()) } else { rejection })
+        Err(if may_have_served { FailoverRejection::InDoubt(local.name()) } else { rejection })
     }
 
     /// Whether a member has revisions of the old cluster that the new one lacks.
@@ -267,12 +278,13 @@ impl Plan {
     }
 
     /// Checks that a member has heard from none of those that are left behind.
-    fn check_primary_site_down(&self, report: &Report) -> Result<(), Refusal> {
-        let is_responding =
-            |member: &&Seat| !self.has_member(member.id) && member.contact != Contact::Silent;
+    fn check_primary_site_down(&self, report: &Report) -> Result<(), FailoverRejection> {
+        let is_responding = |member: &&MemberEntry| {
+            !self.has_member(member.id) && member.contact != Contact::Silent
+        };
         match report.members.iter().find(is_responding) {
-            Some(member) => Err(Refusal::Answers(member.to_string())),
-            None if report.has_quorum => Err(Refusal::HasQuorum),
+            Some(member) => Err(FailoverRejection::Answers(member.to_string())),
+            None if report.has_quorum => Err(FailoverRejection::HasQuorum),
             None => Ok(()),
         }
     }
@@ -281,7 +293,7 @@ impl Plan {
     #[must_use]
     pub fn is_valid(&self) -> bool {
         let ids: BTreeSet<u64> = self.members.iter().map(|member| member.id).collect();
-        let is_usable = |member: &Seat| {
+        let is_usable = |member: &MemberEntry| {
             // Raft reserves the lowest ID and the two highest.
             (1..u64::MAX - 1).contains(&member.id)
                 && !member.is_learner
@@ -313,10 +325,10 @@ impl Plan {
     #[must_use]
     pub fn source_name(&self) -> String {
         let source = self.members.iter().find(|member| member.id == self.source);
-        source.map_or_else(|| hex(self.source), Seat::to_string)
+        source.map_or_else(|| hex(self.source), MemberEntry::to_string)
     }
 
-    fn other_members<'a>(&self, local: &'a Report) -> impl Iterator<Item = &'a Seat> {
+    fn other_members<'a>(&self, local: &'a Report) -> impl Iterator<Item = &'a MemberEntry> {
         local.members.iter().filter(|member| member.id != local.id && self.has_member(member.id))
     }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::standby::succession::{succeeds, successor_id};
-use cluster::standby::{Announcement, Lookout, LookoutLimits, Question, Seat, Sighting};
+use cluster::standby::{
+    Announcement, DetectorLimits, FailoverDetector, MemberEntry, MembersRequest, MembersResponse,
+};
 use cluster::{Cluster, Member};
 use raft::{Message, MessageType};
 
@@ -13,10 +15,10 @@ use crate::member;
 
 const OLD: u64 = 0x1234_5678_9abc_def0;
 const SECOND: Duration = Duration::from_secs(1);
-const LIMITS: LookoutLimits = LookoutLimits {
+const LIMITS: DetectorLimits = DetectorLimits {
     silence: Duration::from_secs(2),
-    question: Duration::from_secs(3),
-    hurried_question: SECOND,
+    request: Duration::from_secs(3),
+    urgent_request: SECOND,
 };
 
 fn new_id() -> u64 {
@@ -38,9 +40,9 @@ fn old() -> Cluster {
 
 /// One member, and what responds at the URLs of the others.
 struct Scenario {
-    detector: Lookout,
+    detector: FailoverDetector,
     local: Cluster,
-    answers: BTreeMap<String, Sighting>,
+    answers: BTreeMap<String, MembersResponse>,
     connected: Vec<u64>,
     now: Duration,
 }
@@ -48,7 +50,7 @@ struct Scenario {
 impl Scenario {
     fn new(id: u64, mut local: Cluster) -> Self {
         local.set_ids(id, OLD);
-        let detector = Lookout::new(id > 1, LIMITS, None, Duration::ZERO);
+        let detector = FailoverDetector::new(id > 1, LIMITS, None, Duration::ZERO);
         Self {
             detector,
             local,
@@ -59,15 +61,15 @@ impl Scenario {
     }
 
     fn run(&mut self, id: u64, cluster: Cluster) {
-        self.answers.insert(url(id), Sighting { cluster, successor: None });
+        self.answers.insert(url(id), MembersResponse { cluster, successor: None });
     }
 
-    fn poll(&mut self) -> Vec<Question> {
+    fn poll(&mut self) -> Vec<MembersRequest> {
         self.detector.poll(&self.local, |id| self.connected.contains(&id), self.now)
     }
 
     /// Responds to these requests and all that follow from them, and returns their number.
-    fn answer(&mut self, mut queries: Vec<Question>) -> usize {
+    fn answer(&mut self, mut queries: Vec<MembersRequest>) -> usize {
         let mut count = 0;
         while let Some(query) = queries.pop() {
             let response = self.answers.get(&query.url).cloned();
@@ -155,7 +157,7 @@ fn a_successor_outlasts_silence_and_restarts_until_its_majority_is_back() {
     scenario.run(2, listing(new_id(), &[2, 3, 4], &[]));
     scenario.round();
     scenario.detector =
-        Lookout::new(true, LIMITS, scenario.detector.successor().cloned(), scenario.now);
+        FailoverDetector::new(true, LIMITS, scenario.detector.successor().cloned(), scenario.now);
     scenario.run(3, old());
     scenario.round();
     assert!(scenario.is_superseded(), "the founder still answers");
@@ -234,7 +236,7 @@ fn a_standby_with_an_old_list_queries_the_members_that_the_leader_lists() {
 
 #[test]
 fn a_standby_trusts_a_voter_for_as_long_as_that_knows_of_a_successor() {
-    let reported = Sighting { cluster: old(), successor: Some(new_id()) };
+    let reported = MembersResponse { cluster: old(), successor: Some(new_id()) };
     let mut scenario = Scenario::new(4, old());
     scenario.answers.insert(url(2), reported.clone());
     scenario.round();
@@ -252,7 +254,7 @@ fn a_standby_trusts_a_voter_for_as_long_as_that_knows_of_a_successor() {
 
 /// The member 4, which knows of a switchover from 1 to the members 2 to 4.
 fn announced(local: Cluster) -> Scenario {
-    let members = |ids: &[u64]| ids.iter().map(|id| Seat::from(member(*id, "m"))).collect();
+    let members = |ids: &[u64]| ids.iter().map(|id| MemberEntry::from(member(*id, "m"))).collect();
     let announcement =
         Announcement { cluster_id: OLD, staying: members(&[2, 3, 4]), leaving: members(&[1]) };
     let mut scenario = Scenario::new(4, local);
@@ -282,9 +284,10 @@ fn a_promoted_standby_trusts_only_a_voter_that_leaves() {
     let local = listing(OLD, &[1, 2, 3, 4], &[]);
     for (witness, stops) in [(1, true), (2, false)] {
         let mut scenario = announced(local.clone());
-        scenario
-            .answers
-            .insert(url(witness), Sighting { cluster: local.clone(), successor: Some(new_id()) });
+        scenario.answers.insert(
+            url(witness),
+            MembersResponse { cluster: local.clone(), successor: Some(new_id()) },
+        );
         scenario.round();
         assert_eq!(scenario.is_superseded(), stops);
         assert_eq!(

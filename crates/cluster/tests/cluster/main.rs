@@ -2,11 +2,11 @@
 
 mod denylist;
 mod detector;
-mod gate;
 mod initial;
 mod membership;
 mod proposal;
 mod repair;
+mod request_filter;
 mod standby;
 mod stored;
 

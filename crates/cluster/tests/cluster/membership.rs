@@ -355,7 +355,7 @@ fn a_member_lets_a_restart_go_on_only_if_any_other_could_stop() {
         (5, "hh", true),
     ] {
         let members: Vec<_> = (1..=voters).map(|id| member(id, "a")).collect();
-        let partner = |letter| cluster::Partner {
+        let partner = |letter| cluster::ReadyPeer {
             id: if letter == 'l' { 0 } else { 2 },
             has_connected: letter != 'n',
             is_waiting: matches!(letter, 'h' | 'l'),
@@ -375,7 +375,7 @@ fn a_member_without_a_vote_lets_a_restart_go_on_only_if_any_voter_could_stop() {
         members.extend((0..voters).map(|number| member(2 + number, "b")));
         let cluster = cluster_of(&members, &mut backend());
         for connected in 0..=voters {
-            let partner = |number| cluster::Partner {
+            let partner = |number| cluster::ReadyPeer {
                 id: 2 + number,
                 has_connected: number < connected,
                 is_waiting: true,

@@ -4,14 +4,17 @@ mod lost;
 mod moving;
 mod takeover;
 
-use cluster::standby::takeover::{Plan, Takeover};
-use cluster::standby::{Contact, Heard, KnownSuccessor, Listing, Refusal, Report, Seat, Survey};
+use cluster::standby::takeover::{Failover, Plan};
+use cluster::standby::{
+    ClusterStatus, Contact, FailoverRejection, KnownSuccessor, Listing, MemberEntry, ProbeResponse,
+    Report,
+};
 
 const CLUSTER: u64 = 7;
 
 /// The voter 1, which is gone, or a standby.
-fn entry(id: u64) -> Seat {
-    Seat {
+fn entry(id: u64) -> MemberEntry {
+    MemberEntry {
         id,
         name: format!("m{id}"),
         peer_urls: vec![format!("http://m{id}:2380")],
@@ -37,20 +40,20 @@ fn report(id: u64) -> Report {
     report_among(id, 3)
 }
 
-fn status(reports: impl IntoIterator<Item = Report>) -> Survey {
-    Survey { reports: reports.into_iter().collect(), ..Survey::default() }
+fn status(reports: impl IntoIterator<Item = Report>) -> ClusterStatus {
+    ClusterStatus { reports: reports.into_iter().collect(), ..ClusterStatus::default() }
 }
 
 /// Changes the entry of a member in all lists.
-fn change_member(status: &mut Survey, id: u64, change: impl Fn(&mut Seat)) {
+fn change_member(status: &mut ClusterStatus, id: u64, change: impl Fn(&mut MemberEntry)) {
     let members = status.reports.iter_mut().flat_map(|report| &mut report.members);
     members.filter(|entry| entry.id == id).for_each(change);
 }
 
 /// A response at the client URL of the member `id`.
-fn heard(id: u64, member_id: u64, cluster_id: u64) -> Heard {
+fn probes(id: u64, member_id: u64, cluster_id: u64) -> ProbeResponse {
     let url = entry(id).client_urls.remove(0);
-    Heard { url, member_id: Some(member_id), cluster_id: Some(cluster_id) }
+    ProbeResponse { url, member_id: Some(member_id), cluster_id: Some(cluster_id) }
 }
 
 fn successor(cluster_id: u64, voters: &[u64]) -> Option<KnownSuccessor> {
@@ -62,8 +65,8 @@ fn names(ids: &[u64]) -> Vec<String> {
     ids.iter().map(|id| entry(*id).name).collect()
 }
 
-fn begin(status: &Survey, without: &[u64]) -> Result<Takeover, Refusal> {
-    Takeover::begin(status, &names(without), 1)
+fn begin(status: &ClusterStatus, without: &[u64]) -> Result<Failover, FailoverRejection> {
+    Failover::begin(status, &names(without), 1)
 }
 
 fn plan_for(reports: impl IntoIterator<Item = Report>) -> Plan {
@@ -106,7 +109,7 @@ fn a_plan_from_which_no_cluster_could_start_is_rejected() {
         let mut plan = plan_for([2, 3].map(report));
         assert_eq!(plan.accept(&report(3)), Ok(()));
         flaw(&mut plan);
-        assert_eq!(plan.accept(&report(3)), Err(Refusal::Invalid), "{plan:?}");
+        assert_eq!(plan.accept(&report(3)), Err(FailoverRejection::Invalid), "{plan:?}");
     }
 }
 
@@ -115,27 +118,27 @@ fn a_source_gives_way_to_another_and_a_follower_waits_for_its_source() {
     let plan = plan_for([2, 3].map(report));
     let mut source = report(3);
     source.members[1].contact = Contact::Busy;
-    assert!(matches!(plan.accept(&source), Err(Refusal::Overtaken(_))));
+    assert!(matches!(plan.accept(&source), Err(FailoverRejection::Overtaken(_))));
     let mut follower = report(2);
-    assert!(matches!(plan.accept(&follower), Err(Refusal::NotFounded(_))));
+    assert!(matches!(plan.accept(&follower), Err(FailoverRejection::NotFounded(_))));
     follower.members[2].contact = Contact::Standby(plan.cluster_id);
     assert_eq!(plan.accept(&follower), Ok(()));
     follower.members[0].contact = Contact::Ordinary;
-    assert!(matches!(plan.accept(&follower), Err(Refusal::SiteIsBack(_))));
+    assert!(matches!(plan.accept(&follower), Err(FailoverRejection::SiteIsBack(_))));
 }
 
 #[test]
 fn newer_data_is_given_up_only_for_a_cluster_that_has_a_majority() {
     let mut plan = plan_for([2, 3].map(report));
-    let third = Seat { id: 4, ..plan.members[0].clone() };
+    let third = MemberEntry { id: 4, ..plan.members[0].clone() };
     plan.members.push(third.clone());
     let outcome = |contact| {
         let mut follower = Report { revision: plan.kept_revision + 1, ..report(2) };
         follower.members[2].contact = Contact::Standby(plan.cluster_id);
-        follower.members.push(Seat { contact, ..third.clone() });
+        follower.members.push(MemberEntry { contact, ..third.clone() });
         plan.accept(&follower)
     };
-    assert!(matches!(outcome(Contact::Standby(CLUSTER)), Err(Refusal::Newer(..))));
-    assert!(matches!(outcome(Contact::Silent), Err(Refusal::InDoubt(_))));
+    assert!(matches!(outcome(Contact::Standby(CLUSTER)), Err(FailoverRejection::Newer(..))));
+    assert!(matches!(outcome(Contact::Silent), Err(FailoverRejection::InDoubt(_))));
     assert_eq!(outcome(Contact::Standby(plan.cluster_id)), Ok(()));
 }

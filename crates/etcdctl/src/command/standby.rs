@@ -14,7 +14,7 @@ use std::io;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cluster::standby::Seat;
+use cluster::standby::MemberEntry;
 use cobra::{Command, Flag, Kind};
 
 use crate::exit::{ERROR, Exit};
@@ -63,8 +63,8 @@ fn failure_without_changes(reason: impl Display) -> Exit {
     failure(format!("{reason}. This command has changed nothing"))
 }
 
-fn names<'a>(members: impl IntoIterator<Item = &'a Seat>) -> String {
-    members.into_iter().map(Seat::to_string).collect::<Vec<_>>().join(", ")
+fn names<'a>(members: impl IntoIterator<Item = &'a MemberEntry>) -> String {
+    members.into_iter().map(MemberEntry::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// A standby's staleness. It is an upper bound, so it is rounded up.

@@ -82,7 +82,7 @@ pub(crate) fn scan_keys(input: &Input, out: Out<'_>) -> Result {
 fn scan_leaf(page: RawPage<'_>, start: i64, out: Out<'_>) -> Result {
     let id = page.header.id;
     let report = |error| report_unreadable(id, error);
-    let Ok(records) = page.leaf_rows().map_err(report) else { return Ok(()) };
+    let Ok(records) = page.leaf_elements().map_err(report) else { return Ok(()) };
     for (index, record) in records.enumerate() {
         let Some(record) = record.map_err(report).ok().filter(|record| !record.bucket) else {
             continue;

@@ -11,7 +11,7 @@ use api::key_value::KeyValueRef;
 use backend::Bucket;
 use bolt::raw::{PageKind, RawFile};
 use bolt::salvage::Salvage;
-use bolt::{Hole, ReadTx, Scope};
+use bolt::{CorruptedPage, ReadTx, Scope};
 use cobra::Input;
 use mvcc::Rev;
 use platform::OsDisk;
@@ -51,14 +51,14 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     contents.print(out)?;
     // A reader tolerates a corrupted meta page, and without checksums also a wrong bucket name.
     let has_metas = [0, 1].iter().all(|id| raw.meta(*id).is_ok_and(|meta| meta.validate().is_ok()));
-    if !(file.is_sealed() && has_metas && contents.has_intact_records()) {
+    if !(file.has_checksums() && has_metas && contents.has_intact_records()) {
         let salvage = salvage::plan(&raw);
         if !salvage.is_lossless() || !salvage.corrected.is_empty() {
             return report_corruption(input, &path, &salvage, out);
         }
     }
     let malformed =
-        progress::step("checking the shape of the pages", || bolt::misshapen_pages(&file))?;
+        progress::step("checking the shape of the pages", || bolt::malformed_pages(&file))?;
     malformed.iter().try_for_each(|page| writeln!(out, "{page}."))?;
     contents.fail_on_findings(input)?;
     if matches!(snapshot_file::check_hash(&path)?, Trailer::Missing) {
@@ -72,7 +72,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             format!("{} has pages on which etcd can panic when it compacts", path.display());
         return Err(Failure::new(message).with_advice(&commands::reshape(&path)));
     }
-    let summary = match file.is_sealed() {
+    let summary = match file.has_checksums() {
         true => "all pages match their checksums",
         false => {
             "the pages are well-formed, but have no checksums until a member starts on the file"
@@ -102,11 +102,11 @@ fn check_pages(file: &ReadTx, raw: &RawFile, out: Out<'_>) -> Result<bool> {
     if errors.is_empty() {
         return Ok(true);
     }
-    let gaps = progress::step("finding the rows of the damaged pages", || file.holes());
+    let gaps = progress::step("finding the rows of the damaged pages", || file.corrupted_pages());
     for gap in &gaps {
         let page = gap.damage.page;
         let reason = &gap.damage.what;
-        writeln!(out, "page {page}: {reason}. It holds {}.", mvcc::describe_hole(gap))?;
+        writeln!(out, "page {page}: {reason}. It holds {}.", mvcc::describe_corrupted_page(gap))?;
         for (revision, key) in likely_keys(raw, gap) {
             writeln!(out, "  revision {revision}: {}", gotext::quote(key))?;
         }
@@ -130,11 +130,11 @@ fn report_corruption(input: &Input, path: &Path, salvage: &Salvage<'_>, out: Out
 
 /// The revisions and keys that a corrupted leaf still shows. Records that belong elsewhere are from
 /// an older or a misplaced write.
-fn likely_keys<'a>(file: &'a RawFile, gap: &Hole) -> Vec<(i64, &'a [u8])> {
+fn likely_keys<'a>(file: &'a RawFile, gap: &CorruptedPage) -> Vec<(i64, &'a [u8])> {
     let page = file.page(gap.damage.page).ok();
     let page = page
         .filter(|leaf| leaf.header.kind() == PageKind::Leaf && gap.bucket == [Bucket::Key.name()]);
-    let records = page.and_then(|page| page.leaf_rows().ok()).into_iter().flatten().flatten();
+    let records = page.and_then(|page| page.leaf_elements().ok()).into_iter().flatten().flatten();
     records
         .filter(|record| {
             *record.key >= *gap.from && gap.to.as_deref().is_none_or(|to| record.key < to)

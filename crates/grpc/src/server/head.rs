@@ -42,7 +42,7 @@ impl Head {
 
 /// Why a request's headers were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct HeadRejection {
     /// The `:status` of the response.
     pub(super) http_status: u16,
     /// The gRPC status of the response.
@@ -53,7 +53,7 @@ pub struct Refusal {
     pub(super) has_body: bool,
 }
 
-impl Refusal {
+impl HeadRejection {
     fn new(http_status: u16, status: Status) -> Self {
         Self { http_status, status, rpc: None, has_body: false }
     }
@@ -69,50 +69,55 @@ const REFLECTION_ALPHA: &[u8] = b"/grpc.reflection.v1alpha.ServerReflection/Serv
 /// # Errors
 /// The response with which the request is rejected.
 #[inline]
-pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head, Refusal> {
+pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head, HeadRejection> {
     let host_count = head.fields().filter(|(name, ..)| *name == Name::Host).count();
     if host_count > 1 {
         let authority_count = usize::from(head.has_authority());
-        return Err(Refusal::new(400, transport::too_many_hosts(authority_count, host_count)));
+        return Err(HeadRejection::new(
+            400,
+            transport::too_many_hosts(authority_count, host_count),
+        ));
     }
     let content_type = head.get(Name::ContentType).unwrap_or_default();
     let Some(subtype) = content_subtype(content_type) else {
         let status = transport::invalid_content_type(content_type);
         // A response to HEAD has no body.
         let has_body = head.method() != b"HEAD";
-        return Err(Refusal { has_body, ..Refusal::new(415, status) });
+        return Err(HeadRejection { has_body, ..HeadRejection::new(415, status) });
     };
     let timeout = match head.get(Name::GrpcTimeout).map(decode_timeout) {
         None => None,
         Some(Ok(timeout)) => Some(timeout),
-        Some(Err(reason)) => return Err(Refusal::new(400, transport::malformed_timeout(&reason))),
+        Some(Err(reason)) => {
+            return Err(HeadRejection::new(400, transport::malformed_timeout(&reason)));
+        }
     };
-    metadata::check(head).map_err(|status| Refusal::new(400, status))?;
+    metadata::check(head).map_err(|status| HeadRejection::new(400, status))?;
     if host_count == 0 && !head.has_authority() {
-        return Err(Refusal::new(400, transport::no_authority()));
+        return Err(HeadRejection::new(400, transport::no_authority()));
     }
     if head.method() != b"POST" {
-        return Err(Refusal::new(405, transport::method_not_post(head.method())));
+        return Err(HeadRejection::new(405, transport::method_not_post(head.method())));
     }
     if timeout.is_some_and(|timeout| timeout.is_zero()) {
-        return Err(Refusal::new(200, Error::ContextDeadlineExceeded.into()));
+        return Err(HeadRejection::new(200, Error::ContextDeadlineExceeded.into()));
     }
     let rpc = match service::lookup(head.path()) {
         Ok(rpc) if is_served(rpc) => rpc,
         Ok(rpc) => {
             let service = rpc.method().service.as_bytes();
-            return Err(Refusal::new(200, Unknown::Service { service }.into()));
+            return Err(HeadRejection::new(200, Unknown::Service { service }.into()));
         }
         Err(_) if is_served(Rpc::ServerReflectionInfo) && head.path() == REFLECTION_ALPHA => {
             Rpc::ServerReflectionInfo
         }
-        Err(unknown) => return Err(Refusal::new(200, unknown.into())),
+        Err(unknown) => return Err(HeadRejection::new(200, unknown.into())),
     };
     if let Some(encoding) = head.get(Name::GrpcEncoding)
         && !matches!(encoding, b"" | b"identity" | b"gzip")
     {
         let status = transport::decompressor_not_installed(encoding);
-        return Err(Refusal { rpc: Some(rpc), ..Refusal::new(200, status) });
+        return Err(HeadRejection { rpc: Some(rpc), ..HeadRejection::new(200, status) });
     }
     Ok(Head {
         rpc,

@@ -3,7 +3,7 @@
 use api::{Code, Status};
 use http2::{Field, Server, StreamId};
 
-use super::Refusal;
+use super::HeadRejection;
 
 const GRPC: Field<'static> = Field::indexed("content-type", b"application/grpc");
 const GRPC_PROTO: Field<'static> = Field::indexed("content-type", b"application/grpc+proto");
@@ -33,7 +33,7 @@ pub const fn head_fields(proto_subtype: bool, compresses: bool) -> &'static [Fie
     }
 }
 
-impl Refusal {
+impl HeadRejection {
     /// Queues the whole response.
     pub fn send(&self, http2: &mut Server, stream: StreamId) {
         let content_type = if self.has_body { PLAIN_TEXT } else { GRPC };

@@ -1,9 +1,9 @@
 //! Admission control: decides whether a write is proposed, queued or rejected.
 //!
 //! A write is rejected only on applied usage. If in-flight writes could change the decision, it
-//! waits for them. A reservation ([`Claim`]) may therefore be too high, as for a transaction,
-//! without causing an error. A member knows only its own reservations, and keeps them within its
-//! share of the remaining quota.
+//! waits for them. A reservation ([`QuotaReservation`]) may therefore be too high, as for a
+//! transaction, without causing an error. A member knows only its own reservations, and keeps them
+//! within its share of the remaining quota.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use known_bugs::known_bug;
 use pb::request_op::Request;
 
 use super::account::{Account, with_margin};
-use super::ledger::Ledger;
-use super::reservations::{Claim, Place, Reservation};
+use super::accounting::Accounting;
+use super::reservations::{QueuePosition, QuotaReservation, Reservation};
 use super::size;
 use crate::{Reader, Rev};
 
@@ -36,11 +36,11 @@ pub struct Sharing {
 
 /// The admission result of a write that is not rejected.
 #[derive(Debug)]
-pub enum Verdict {
+pub enum QuotaDecision {
     /// It is admitted, and may be proposed. It holds a reservation if an enforced quota applies.
-    Go(Option<Claim>),
-    /// It is queued, and must be checked again when it [is due](Place::is_due).
-    Wait(Place),
+    Go(Option<QuotaReservation>),
+    /// It is queued, and must be checked again when it [is due](QueuePosition::is_due).
+    Wait(QueuePosition),
 }
 
 /// What a put does to the usage of its prefix.
@@ -90,63 +90,64 @@ impl Reader {
     pub fn admit(
         &self,
         puts: &[PutRequestRef<'_>],
-        queue_position: Option<Place>,
+        queue_position: Option<QueuePosition>,
         sharing: Sharing,
         mut check_write: impl FnMut(&[u8]) -> Result<(), Error>,
-    ) -> Result<Verdict, Error> {
+    ) -> Result<QuotaDecision, Error> {
         if let Err(error) = puts.iter().try_for_each(|put| check_write(put.key)) {
             // Apply will reject it. It must neither delay the tenant, nor learn whether the
             // tenant's keys exist.
             let is_admitted = puts.iter().all(|put| self.admits(put.key, put.value));
-            return if is_admitted { Ok(Verdict::Go(None)) } else { Err(error) };
+            return if is_admitted { Ok(QuotaDecision::Go(None)) } else { Err(error) };
         }
         // A large transaction that will be rejected must not hold the accounting lock exclusively.
         if puts.len() > 1
             && self.has_full_prefix()
             && let Some(put) = puts.iter().find(|put| !self.admits(put.key, put.value))
         {
-            return Err(self.shared.quotas.ledger.write().reject(put.key));
+            return Err(self.shared.quotas.accounting.write().reject(put.key));
         }
-        let mut ledger = self.shared.quotas.ledger.write();
+        let mut accounting = self.shared.quotas.accounting.write();
         if let [put] = puts
             && !put.ignore_value
             && queue_position.is_none()
         {
-            match ledger.find(put.key) {
-                None => return Ok(Verdict::Go(None)),
+            match accounting.find(put.key) {
+                None => return Ok(QuotaDecision::Go(None)),
                 // Far from the limits it does not matter whether the key exists, which only the
                 // index could tell.
                 Some((account, None)) if has_ample_headroom(account, sharing) => {
-                    let reservation = Claim::of_put(&account.queue, size(put.key, put.value));
-                    return Ok(Verdict::Go(Some(reservation)));
+                    let reservation =
+                        QuotaReservation::of_put(&account.queue, size(put.key, put.value));
+                    return Ok(QuotaDecision::Go(Some(reservation)));
                 }
                 Some(_) => {}
             }
         }
-        self.check_puts(&mut ledger, puts, queue_position, sharing)
+        self.check_puts(&mut accounting, puts, queue_position, sharing)
     }
 
     #[inline(never)]
     fn check_puts(
         &self,
-        ledger: &mut Ledger,
+        accounting: &mut Accounting,
         puts: &[PutRequestRef<'_>],
-        queue_position: Option<Place>,
+        queue_position: Option<QueuePosition>,
         sharing: Sharing,
-    ) -> Result<Verdict, Error> {
+    ) -> Result<QuotaDecision, Error> {
         // No other write is checked until this one has its new queue position.
-        let sequence = queue_position.map(Place::into_sequence);
-        let demands = match demands(ledger, puts, |key| self.latest_rev(key)) {
+        let sequence = queue_position.map(QueuePosition::into_sequence);
+        let demands = match demands(accounting, puts, |key| self.latest_rev(key)) {
             Ok(demands) => demands,
-            Err(key) => return Err(ledger.reject(key)),
+            Err(key) => return Err(accounting.reject(key)),
         };
         let mut reservations = Vec::new();
         for demand in demands.into_values() {
-            let new_account = ledger.new_child(demand.key);
-            let account = new_account.as_ref().or_else(|| ledger.account(demand.key));
+            let new_account = accounting.new_child(demand.key);
+            let account = new_account.as_ref().or_else(|| accounting.account(demand.key));
             let account = account.expect("the key is under a quota");
             if exceeds_write_limit_by_copies(account, &demand) {
-                return Err(ledger.reject(demand.key));
+                return Err(accounting.reject(demand.key));
             }
             let queue = Arc::clone(&account.queue);
             let reserved = queue.load();
@@ -165,15 +166,15 @@ impl Reader {
                     sharing,
                 );
             if !(is_next && fits) {
-                let sequence = sequence.unwrap_or_else(|| ledger.queues.next_sequence());
+                let sequence = sequence.unwrap_or_else(|| accounting.queues.next_sequence());
                 let blocked_by = if is_next { Some(reserved) } else { None };
-                return Ok(Verdict::Wait(Place::new(queue, sequence, blocked_by)));
+                return Ok(QuotaDecision::Wait(QueuePosition::new(queue, sequence, blocked_by)));
             }
             reservations.push((queue, demand.reservation));
         }
         let reservation =
-            if reservations.is_empty() { None } else { Some(Claim::of(reservations)) };
-        Ok(Verdict::Go(reservation))
+            if reservations.is_empty() { None } else { Some(QuotaReservation::of(reservations)) };
+        Ok(QuotaDecision::Go(reservation))
     }
 
     /// Decides whether to admit a LeaseGrant, which belongs to no prefix but takes space.
@@ -184,21 +185,21 @@ impl Reader {
     pub fn admit_lease(&self, users: &auth::Reader, user: &auth::Identity) -> Result<(), Error> {
         let ranges = users.writable_ranges(user);
         let Some((first, _)) = ranges.first() else { return Ok(()) };
-        let mut ledger = self.shared.quotas.ledger.write();
-        let are_all_full = ranges.iter().all(|(from, end)| is_full(&ledger, from, end));
-        if are_all_full { Err(ledger.reject(first)) } else { Ok(()) }
+        let mut accounting = self.shared.quotas.accounting.write();
+        let are_all_full = ranges.iter().all(|(from, end)| is_full(&accounting, from, end));
+        if are_all_full { Err(accounting.reject(first)) } else { Ok(()) }
     }
 }
 
 /// Adds up the puts by their prefixes. The error is a key that its prefix does not admit.
 fn demands<'a>(
-    ledger: &Ledger,
+    accounting: &Accounting,
     puts: &[PutRequestRef<'a>],
     find_latest_rev: impl Fn(&[u8]) -> Option<Rev>,
 ) -> Result<BTreeMap<&'a [u8], PrefixDemand<'a>>, &'a [u8]> {
     let mut demands = BTreeMap::new();
     for &PutRequestRef { key, value, ignore_value, .. } in puts {
-        let Some((owner, new_child)) = ledger.find(key) else { continue };
+        let Some((owner, new_child)) = accounting.find(key) else { continue };
         let account = if new_child.is_none() { Some(owner) } else { None };
         let put_size = size(key, value);
         if account.is_some_and(|account| !account.admits(put_size, || find_latest_rev(key))) {
@@ -291,10 +292,10 @@ fn has_headroom(
 }
 
 /// Whether all keys from `from` on, and before `end` unless that is empty, are in full prefixes.
-fn is_full(ledger: &Ledger, from: &[u8], end: &[u8]) -> bool {
+fn is_full(accounting: &Accounting, from: &[u8], end: &[u8]) -> bool {
     let mut from = from.to_vec();
     while end.is_empty() || from.as_slice() < end {
-        let Some(account) = ledger.account(&from).filter(|account| account.is_full()) else {
+        let Some(account) = accounting.account(&from).filter(|account| account.is_full()) else {
             return false;
         };
         let scope = &account.usage.scope;
@@ -325,7 +326,7 @@ mod tests {
     use crate::quota::Rules;
 
     #[test]
-    fn a_transaction_releases_the_ledger_lock_before_it_reaches_the_rejected_put() {
+    fn a_transaction_releases_the_accounting_lock_before_it_reaches_the_rejected_put() {
         let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
         let (mut backend, _committer) = opened.expect("a backend");
         let (mut store, _) = Store::restore(&mut backend).expect("a store");
@@ -341,18 +342,18 @@ mod tests {
         let is_admitted = || reader.admit(&puts, None, sharing, |_| Ok(())).is_ok();
         assert!(!is_admitted());
 
-        let ledger = &reader.shared.quotas.ledger;
+        let accounting = &reader.shared.quotas.accounting;
         thread::scope(|scope| {
             // The transaction stops at its first put, where it needs the index.
             let index = reader.shared.index.write();
             let transaction = scope.spawn(is_admitted);
-            eventually("the transaction to lock the ledger", || {
-                ledger.is_locked() || transaction.is_finished()
+            eventually("the transaction to lock the accounting", || {
+                accounting.is_locked() || transaction.is_finished()
             });
             // A writer counts as holding the lock as soon as it waits only for readers.
-            let writer = scope.spawn(|| ledger.write().set_rules(&Rules::default()));
-            eventually("the writer to wait for the ledger", || {
-                ledger.is_locked_exclusive() || writer.is_finished()
+            let writer = scope.spawn(|| accounting.write().set_rules(&Rules::default()));
+            eventually("the writer to wait for the accounting", || {
+                accounting.is_locked_exclusive() || writer.is_finished()
             });
             drop(index);
             assert!(transaction.join().expect("no panic"), "the rule has ended between the puts");

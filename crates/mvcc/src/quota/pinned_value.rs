@@ -43,8 +43,8 @@ impl Reader {
     /// The stored size of a key, if its prefix has `written=` and writes that are in flight or
     /// queued.
     fn contended_size(&self, key: &[u8]) -> Option<u32> {
-        let ledger = self.shared.quotas.ledger.read();
-        let account = ledger.account(key)?;
+        let accounting = self.shared.quotas.accounting.read();
+        let account = accounting.account(key)?;
         let is_contended = account.queue.load().puts > 0 || account.queue.has_waiters();
         if account.usage.limits.written.is_none() || !is_contended {
             return None;

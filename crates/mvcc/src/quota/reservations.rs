@@ -1,6 +1,7 @@
 //! Quota reservations for in-flight writes, and the queue of writes that wait for them.
 //!
-//! A [`Claim`] and a [`Place`] are RAII guards, so no exit path of a write can leak them.
+//! A [`QuotaReservation`] and a [`QueuePosition`] are RAII guards, so no exit path of a write can
+//! leak them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -95,9 +96,9 @@ impl WaitQueues {
 }
 
 /// The quota reservation of an admitted write. Drop it when the write is applied, or can never be;
-/// see [`Doubts`].
+/// see [`InDoubtReservations`].
 #[derive(Debug)]
-pub struct Claim(ReservationKind);
+pub struct QuotaReservation(ReservationKind);
 
 /// The common case needs no allocation. Both variants are small, because every proposal has a field
 /// for one.
@@ -115,7 +116,7 @@ fn put_reservation(size: u32) -> Reservation {
     Reservation { bytes: size.into(), puts: 1, copies: 0 }
 }
 
-impl Claim {
+impl QuotaReservation {
     #[inline]
     pub(super) fn of_put(queue: &Arc<WaitQueue>, size: u32) -> Self {
         queue.adjust(put_reservation(size), AtomicU64::fetch_add);
@@ -128,7 +129,7 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for QuotaReservation {
     #[inline]
     fn drop(&mut self) {
         match &self.0 {
@@ -148,14 +149,14 @@ impl Drop for Claim {
 /// The queue position of a write that waits for earlier writes to its prefix. While it lacks quota,
 /// later writes do not overtake it.
 #[derive(Debug)]
-pub struct Place {
+pub struct QueuePosition {
     queue: Arc<WaitQueue>,
     sequence: u64,
     /// The reservations that block it; `None` if it waits only for an older write.
     blocked_by: Option<Reservation>,
 }
 
-impl Place {
+impl QueuePosition {
     pub(super) fn new(
         queue: Arc<WaitQueue>,
         sequence: u64,
@@ -182,14 +183,14 @@ impl Place {
 
     /// How often writes that have waited for the prefix were checked again.
     #[must_use]
-    pub fn moves(&self) -> u64 {
+    pub fn recheck_count(&self) -> u64 {
         self.queue.recheck_count.load(Relaxed)
     }
 
     /// The sequence number within the prefix's queue. A caller with several waiting writes checks
     /// them in this order.
     #[must_use]
-    pub fn number(&self) -> u64 {
+    pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
@@ -200,7 +201,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueuePosition {
     fn drop(&mut self) {
         self.queue.blocked_sequences.lock().remove(&self.sequence);
         self.queue.waiters.fetch_sub(1, Relaxed);
@@ -214,15 +215,15 @@ impl Drop for Place {
 /// Their owner proposes no-op *probes* as barriers. Proposals are not reordered, so a write that is
 /// not applied before a later probe never will be.
 #[derive(Debug, Default)]
-pub struct Doubts {
-    awaiting_probe: Vec<Claim>,
+pub struct InDoubtReservations {
+    awaiting_probe: Vec<QuotaReservation>,
     /// The ID of each probe, with the reservations that were added since the probe before.
-    probes: Vec<(u64, Vec<Claim>)>,
+    probes: Vec<(u64, Vec<QuotaReservation>)>,
 }
 
-impl Doubts {
+impl InDoubtReservations {
     /// Keeps a reservation until a later probe is applied.
-    pub fn add(&mut self, reservation: Claim) {
+    pub fn add(&mut self, reservation: QuotaReservation) {
         self.awaiting_probe.push(reservation);
     }
 

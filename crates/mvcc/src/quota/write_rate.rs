@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use backend::Bucket;
 
-use super::ledger::Ledger;
+use super::accounting::Accounting;
 use super::size;
 use crate::view::decode;
 use crate::{Rev, Store};
@@ -88,7 +88,7 @@ struct CheckpointPosition {
 
 /// Loads a checkpoint into the accounts. Returns `None` if it is corrupted.
 fn load_checkpoint(
-    ledger: &mut Ledger,
+    accounting: &mut Accounting,
     checkpoint: &[u8],
     now: Duration,
     unix_time: Duration,
@@ -110,7 +110,7 @@ fn load_checkpoint(
             if remaining.is_zero() {
                 continue;
             }
-            ledger.update_account(prefix, None, |account| {
+            accounting.update_account(prefix, None, |account| {
                 // The rules may have changed.
                 if let Some(period) = account.usage.limits.period()
                     && account.prefix() == prefix
@@ -133,11 +133,11 @@ impl Store {
         }
         let quotas = &self.reader.shared.quotas;
         self.quota_maintenance.advance_window(quotas, now);
-        let ledger = quotas.ledger.read();
-        let revision = self.revision().max(ledger.counted_revision).cast_unsigned();
-        let header = [millis(unix_time), revision, ledger.lag.map_or(UNKNOWN_LAG, millis)];
+        let accounting = quotas.accounting.read();
+        let revision = self.revision().max(accounting.counted_revision).cast_unsigned();
+        let header = [millis(unix_time), revision, accounting.lag.map_or(UNKNOWN_LAG, millis)];
         let mut checkpoint: Vec<u8> = header.map(u64::to_be_bytes).concat();
-        for account in ledger.accounts().filter(|account| account.write_window.bytes > 0) {
+        for account in accounting.accounts().filter(|account| account.write_window.bytes > 0) {
             checkpoint.extend((account.prefix().len() as u64).to_be_bytes());
             checkpoint.extend(account.prefix());
             checkpoint.extend((account.write_window.expiring_bytes.len() as u64).to_be_bytes());
@@ -155,7 +155,10 @@ impl Store {
     /// `now` on both clocks. The writes that only the snapshot has do not count, because their age
     /// is not known.
     pub fn inherit_written(&mut self, checkpoint: &[u8], now: Duration) {
-        self.reader.shared.quotas.update(|ledger| load_checkpoint(ledger, checkpoint, now, now));
+        self.reader
+            .shared
+            .quotas
+            .update(|accounting| load_checkpoint(accounting, checkpoint, now, now));
     }
 
     /// Continues from the checkpoint of the member's last run, once the quotas are set. The writes
@@ -171,12 +174,13 @@ impl Store {
         if !self.limits_writes() {
             return true;
         }
-        let loaded = quotas.update(|ledger| load_checkpoint(ledger, checkpoint, now, unix_time));
+        let loaded =
+            quotas.update(|accounting| load_checkpoint(accounting, checkpoint, now, unix_time));
         let Some(CheckpointPosition { revision, lag }) = loaded else { return false };
-        let is_recent = quotas.update(|ledger| {
-            ledger.lag = Some(lag);
-            ledger.counted_revision = revision;
-            ledger.rules.iter().any(|(_, limits)| limits.period() > Some(lag))
+        let is_recent = quotas.update(|accounting| {
+            accounting.lag = Some(lag);
+            accounting.counted_revision = revision;
+            accounting.rules.iter().any(|(_, limits)| limits.period() > Some(lag))
         });
         if !is_recent {
             return true;
@@ -189,8 +193,8 @@ impl Store {
                 && let Ok(record) = decode(record)
             {
                 let size = size(record.key, record.value);
-                quotas.update(|ledger| {
-                    ledger
+                quotas.update(|accounting| {
+                    accounting
                         .update_account(record.key, None, |account| account.record_write(size, lag))
                 });
             }

@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::shared_scan::LagTiers;
 use super::stream::{Stream, StreamKey};
 use super::watcher::{SyncState, Watcher, WatcherKey};
-use super::{Command, Create, Kind, NO_WATCHER, Options, Refusal};
+use super::{Command, Create, Kind, NO_WATCHER, Options, WatchRejection};
 use super::{Response, Stats, StreamId, WantPrev};
 use crate::Reader;
 
@@ -172,21 +172,27 @@ impl Hub {
     }
 
     /// Checks a request. Returns the ID and the keys of the new watcher, or why it is rejected.
-    fn check_create(&mut self, stream: StreamKey, create: &Create) -> Result<(i64, Keys), Refusal> {
+    fn check_create(
+        &mut self,
+        stream: StreamKey,
+        create: &Create,
+    ) -> Result<(i64, Keys), WatchRejection> {
         if create.start_revision < 0 {
-            return Err(Refusal::Compacted);
+            return Err(WatchRejection::Compacted);
         }
         let key: &[u8] = if create.key.is_empty() { b"\0" } else { &create.key };
         let keys = match &create.range_end[..] {
             b"" => Keys::Single(key.into()),
             b"\0" => Keys::Range(key.into(), End::Unbounded),
             end if key < end => Keys::Range(key.into(), End::Before(end.into())),
-            _ => return Err(Refusal::EmptyRange),
+            _ => return Err(WatchRejection::EmptyRange),
         };
         let stream = &mut self.streams[stream];
         match create.watch_id {
             0 => Ok((stream.allocate_watch_id(), keys)),
-            duplicate if stream.watchers.contains_key(&duplicate) => Err(Refusal::DuplicateId),
+            duplicate if stream.watchers.contains_key(&duplicate) => {
+                Err(WatchRejection::DuplicateId)
+            }
             watch_id => Ok((watch_id, keys)),
         }
     }

@@ -43,7 +43,7 @@ fn an_uncancelled_range_matches_a_plain_range() {
     for args in range_variants() {
         let mut records = Vec::new();
         let cancel_flag = AtomicBool::new(false);
-        let sink = |record: backend::Row<'_>| records.push(record.to_vec());
+        let sink = |record: backend::Record<'_>| records.push(record.to_vec());
         let result = member
             .store
             .reader()

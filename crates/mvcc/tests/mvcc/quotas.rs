@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::range::{prefix_end, show_prefix};
-use mvcc::Census;
+use mvcc::PrefixScan;
 use mvcc::quota::{CHILDREN_MAX, PERIOD_STEPS, Rules, RulesError};
 use platform::{Disk as _, File as _, MemDisk, Open};
 use proptest::collection::{btree_set, vec};
@@ -362,7 +362,7 @@ fn errors_in_rules_are_reported() {
 fn a_prefix_scan_ranks_the_growing_prefix_before_the_largest() {
     let mut member = with_rules("");
     (0..300).for_each(|number| put(&mut member, &format!("/r/old/{number}"), 1000));
-    let mut scan = Census::new(member.store.revision(), 50_000);
+    let mut scan = PrefixScan::new(member.store.revision(), 50_000);
     (0..100).for_each(|number| put(&mut member, &format!("/r/events/{number}/e"), 1000));
     put(&mut member, "/r/old/1", 1000);
     put(&mut member, "small", 10);

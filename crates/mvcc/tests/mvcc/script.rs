@@ -163,7 +163,7 @@ impl ScriptRunner {
                 let _ = writeln!(output, "  {}", format_record(&record));
             });
             let Ok(chunk) = chunk.map_err(|error| writeln!(output, "{error}")) else { return };
-            let _ = writeln!(output, "chunk of {} at {}", chunk.rows, chunk.revision);
+            let _ = writeln!(output, "chunk of {} at {}", chunk.records, chunk.revision);
             let Some(next) = chunk.next else { return };
             key = next;
             if args.revision == 0 {

@@ -326,8 +326,8 @@ impl StoreWithModel {
                 .reader()
                 .range_chunk(&part, |record| records.push(record.to_vec()));
             let chunk = chunk.expect("the whole can be read");
-            assert_eq!(chunk.rows, records.len() - before);
-            assert!(chunk.next.is_none() || chunk.rows as i64 == limit);
+            assert_eq!(chunk.records, records.len() - before);
+            assert!(chunk.next.is_none() || chunk.records as i64 == limit);
             next = chunk.next;
         }
         assert_eq!(records, expected);

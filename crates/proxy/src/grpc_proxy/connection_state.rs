@@ -10,7 +10,7 @@ use api::service::Kind;
 use api::{Code, Status};
 use bytes::{Bytes, BytesMut};
 use grpc::server::{
-    Head, ReceivedFrame, Refusal, StatusFields, check_end, content_type, head_fields,
+    Head, HeadRejection, ReceivedFrame, StatusFields, check_end, content_type, head_fields,
 };
 use http2::{Account, ErrorCode, Field, Server, StreamId};
 use rustc_hash::FxHashMap;
@@ -518,7 +518,7 @@ impl StreamHandle {
         self.send(|http2| send_status(http2, self.stream, content_type, status));
     }
 
-    pub(super) fn send_rejection(&self, rejection: &Refusal) {
+    pub(super) fn send_rejection(&self, rejection: &HeadRejection) {
         self.send(|http2| rejection.send(http2, self.stream));
     }
 

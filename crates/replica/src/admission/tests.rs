@@ -14,7 +14,7 @@ struct Put {
     id: u64,
     connection: u32,
     data: Bytes,
-    reach: Reach,
+    key_scope: KeyScope,
 }
 
 #[derive(Debug)]
@@ -47,8 +47,8 @@ impl Call for Put {
         &self.data
     }
 
-    fn reach(&self) -> Reach {
-        self.reach
+    fn key_scope(&self) -> KeyScope {
+        self.key_scope
     }
 }
 
@@ -110,7 +110,7 @@ struct Harness {
 
 impl Harness {
     fn try_put(&mut self, id: u64, connection: u32, bytes: usize) -> Result<(), Error> {
-        let call = Put { id, connection, data: vec![0; bytes].into(), reach: Reach::Keys };
+        let call = Put { id, connection, data: vec![0; bytes].into(), key_scope: KeyScope::Keys };
         self.admission.add(id, call, "", false, &self.state, self.now)
     }
 
@@ -245,7 +245,7 @@ fn a_change_of_the_members_waits_for_a_leader_unless_it_is_a_promotion() {
     for id in 1..=3 {
         let proposal =
             ConfProposal { needs_ready_learner: id == 1, ..ConfProposal::promotion(9, id) };
-        let call = Put { id, connection: 1, data: Bytes::new(), reach: Reach::Keys };
+        let call = Put { id, connection: 1, data: Bytes::new(), key_scope: KeyScope::Keys };
         harness.admission.add_change(proposal, call).expect("room");
     }
     assert_eq!(harness.end_iteration(), [1]);

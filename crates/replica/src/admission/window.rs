@@ -11,7 +11,7 @@ use known_bugs::known_bug;
 use rustc_hash::FxHashMap;
 
 use super::fair_queue::FairQueue;
-use super::{Call, Flow, Member, Reach, Time, WINDOW};
+use super::{Call, Flow, KeyScope, Member, Time, WINDOW};
 use crate::UNAPPLIED_MAX;
 
 /// The minimum window shrinks by one for this many bytes not yet written to the database file. A
@@ -94,14 +94,14 @@ impl<T: Time> Window<T> {
     #[inline]
     pub(super) fn cost(&self, call: &impl Call) -> u64 {
         let measured = || self.apply_times.get(&call.flow()).map(|time| time.average);
-        let mut key_scope = call.reach();
-        if known_bug!("window-ignores-latency") && key_scope == Reach::ShortRange {
-            key_scope = Reach::LongRange;
+        let mut key_scope = call.key_scope();
+        if known_bug!("window-ignores-latency") && key_scope == KeyScope::ShortRange {
+            key_scope = KeyScope::LongRange;
         }
         let time = match key_scope {
-            Reach::Keys => Duration::ZERO,
-            Reach::ShortRange => measured().unwrap_or_default(),
-            Reach::LongRange => measured().unwrap_or(LONG_RANGE_TIME),
+            KeyScope::Keys => Duration::ZERO,
+            KeyScope::ShortRange => measured().unwrap_or_default(),
+            KeyScope::LongRange => measured().unwrap_or(LONG_RANGE_TIME),
         };
         BASE_COST + call.data().len() as u64 + time.as_micros() as u64 * MICROSECOND_COST
     }
@@ -126,11 +126,11 @@ impl<T: Time> Window<T> {
         let window_size = member.window();
         let weight = weight(cost, window_size);
         let fits = self.queue.is_empty()
-            && self.effective_in_flight(call.reach(), window_size) + weight
+            && self.effective_in_flight(call.key_scope(), window_size) + weight
                 <= usable_size(window_size, member)
             && (self.in_doubt_weights.is_empty()
                 || !self.has_too_much_in_doubt(call.flow(), window_size));
-        if fits { self.occupy(weight, call.reach()) } else { Grant::None }
+        if fits { self.occupy(weight, call.key_scope()) } else { Grant::None }
     }
 
     #[cold]
@@ -139,9 +139,9 @@ impl<T: Time> Window<T> {
     }
 
     #[inline]
-    fn occupy(&mut self, weight: u64, key_scope: Reach) -> Grant {
+    fn occupy(&mut self, weight: u64, key_scope: KeyScope) -> Grant {
         self.in_flight += weight;
-        if key_scope != Reach::LongRange {
+        if key_scope != KeyScope::LongRange {
             return Grant::Window(weight as u32);
         }
         self.long_range_weight += weight;
@@ -152,8 +152,8 @@ impl<T: Time> Window<T> {
     /// reach. Long ranges may run for seconds, and the window may have shrunk meanwhile. So for
     /// other writes, their total is capped at twice the maximum weight.
     #[inline]
-    fn effective_in_flight(&self, key_scope: Reach, window_size: u64) -> u64 {
-        if self.long_range_weight == 0 || key_scope == Reach::LongRange {
+    fn effective_in_flight(&self, key_scope: KeyScope, window_size: u64) -> u64 {
+        if self.long_range_weight == 0 || key_scope == KeyScope::LongRange {
             return self.in_flight;
         }
         self.in_flight - self.long_range_weight.saturating_sub(2 * weight(window_size, window_size))
@@ -178,12 +178,12 @@ impl<T: Time> Window<T> {
         };
         // The connection's apply time may have been measured while this write was queued.
         let weight = weight(self.cost(call), window_size);
-        if self.effective_in_flight(call.reach(), window_size) + weight
+        if self.effective_in_flight(call.key_scope(), window_size) + weight
             > usable_size(window_size, member)
         {
             return None;
         }
-        Some((self.queue.pop()?.id, self.occupy(weight, call.reach())))
+        Some((self.queue.pop()?.id, self.occupy(weight, call.key_scope())))
     }
 
     /// Releases the grant of a write on this connection.

@@ -11,7 +11,7 @@ use crate::Boot;
 
 /// How a member without a WAL starts.
 #[derive(Debug)]
-pub struct Beginning {
+pub struct FirstStart {
     /// Its ID, and that of the cluster.
     pub ids: Metadata,
     /// [`Boot::New`] or [`Boot::Join`].
@@ -20,7 +20,7 @@ pub struct Beginning {
     pub peers: Vec<(u64, Vec<String>)>,
 }
 
-impl Beginning {
+impl FirstStart {
     /// The member `local_id` bootstraps this cluster.
     pub fn found(cluster: &Cluster, local_id: u64) -> Self {
         let to_peer = |member: &Member| Peer { id: member.id, context: member.to_json().into() };
@@ -49,8 +49,8 @@ impl<D: Disk> Opened<D> {
     /// # Errors
     /// If the IDs are not those of the WAL, or not those that self-healing has admitted, or if the
     /// disk fails.
-    pub fn begin(self, first_start: Beginning, start: &Start) -> Result<Loaded<D>, Error> {
-        let Beginning { ids, boot, peers } = first_start;
+    pub fn begin(self, first_start: FirstStart, start: &Start) -> Result<Loaded<D>, Error> {
+        let FirstStart { ids, boot, peers } = first_start;
         if let Start::First(listed) = start
             && *listed != ids.node_id
         {

@@ -8,7 +8,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use apply::{Applier, Input, Intake, Output};
+use apply::{Applier, ApplyQueue, Input, Output};
 use backend::{Backend, Committer};
 use cluster::Cluster;
 use platform::{Disk, Open};
@@ -100,7 +100,7 @@ pub fn apply_entries<D: Disk>(
     let now = Duration::ZERO;
     let (mut applier, _hub) =
         Applier::restore(backend, options, cluster, conf_state, applied, now)?;
-    let mut intake = Intake::default();
+    let mut intake = ApplyQueue::default();
     let mut inputs = entries.chunks(BATCH_ENTRIES).map(|part| Input::Entries(part.to_vec()));
     loop {
         if intake.is_empty() {

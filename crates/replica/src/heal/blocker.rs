@@ -6,7 +6,7 @@ use shell::MemberWords;
 
 /// Why a member has to wait, or keeps running with corrupted data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum Blocker {
     /// It is unknown whether the member has run before.
     #[error(
         "this member has no data, and cannot tell a first start from an emptied disk until all other members answer, or a \
@@ -166,7 +166,7 @@ impl LearnerLimit {
 
 /// Why a member cannot be healed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum HealRejection {
     /// It is not a member.
     #[error("{}", not_listed(&MemberWords::default()))]
     NotListed,
@@ -204,7 +204,7 @@ pub enum Refusal {
     Alone,
 }
 
-impl Obstacle {
+impl Blocker {
     /// The message, with the commands for this member.
     #[must_use]
     pub fn describe(&self, words: &MemberWords) -> String {
@@ -251,7 +251,7 @@ fn unproven(MemberWords { dir_args, .. }: &MemberWords) -> String {
     )
 }
 
-impl Refusal {
+impl HealRejection {
     /// The message, with the commands for this member.
     #[must_use]
     pub fn describe(&self, words: &MemberWords) -> String {

@@ -18,7 +18,7 @@ const QUARANTINE_DIR: &str = "damaged";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     /// Its files are corrupted.
-    Damage,
+    Corruption,
     /// The leader refers to entries that its WAL does not have, or its WAL is of another history.
     Entries,
     /// The cluster has replaced it by a successor, whose data is no longer there.
@@ -28,7 +28,7 @@ pub enum Loss {
 impl Loss {
     pub(super) fn record(self, reason: &str, journal: &mut Journal) {
         journal.stage = match self {
-            Self::Damage => Stage::Corrupted,
+            Self::Corruption => Stage::Corrupted,
             Self::Entries => Stage::Lost,
             Self::Membership => Stage::Removed,
         };
@@ -45,7 +45,7 @@ impl<D: Disk> Files<D> {
     pub fn record_loss(&self, loss: Loss, reason: &str) -> io::Result<()> {
         let mut journal = self.load()?;
         // A start that fails on corrupted data is not tried again.
-        let has_failed_to_resume = journal.stage == Stage::Resuming && loss == Loss::Damage;
+        let has_failed_to_resume = journal.stage == Stage::Resuming && loss == Loss::Corruption;
         if !has_failed_to_resume {
             loss.record(reason, &mut journal);
         }

@@ -8,7 +8,7 @@ use cluster::hashes::majority;
 use mvcc::KvHash;
 
 use super::peer_report::{LocalState, Relation};
-use super::{PeerHash, Testimony, Witness, check_pages};
+use super::{PeerHash, PeerReport, PeerResponses, check_pages};
 use crate::to_hash;
 
 /// The local part of a hash check: this member's hashes at those of the revisions that it still
@@ -19,7 +19,7 @@ use crate::to_hash;
 pub fn check_database(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<KvHash>, String> {
     // The mark of earlier corruption can be cleared, because the checks below find any page that is
     // still corrupted.
-    reader.backend().snapshot().forget_damage();
+    reader.backend().snapshot().forget_corruption();
     let hashes = revisions.iter().map_while(|revision| local_hash(reader, *revision).transpose());
     let hashes = hashes.collect::<Result<_, _>>()?;
     check_pages(reader.backend())?;
@@ -63,7 +63,7 @@ fn has_no_keys(reader: &mvcc::Reader, revision: i64) -> bool {
 /// The result of a hash check. Only voters count, because a learner has just copied the leader's
 /// data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub enum HashCheckResult {
     /// Too few voters have a comparable hash, and none of them differs.
     Unknown,
     /// A majority of the voters has the data of this member.
@@ -79,7 +79,7 @@ pub enum Verdict {
     Damaged,
 }
 
-impl Verdict {
+impl HashCheckResult {
     /// All results.
     pub const ALL: [Self; 6] = [
         Self::Unknown,
@@ -106,54 +106,55 @@ impl Verdict {
 
 /// The findings of a hash check.
 #[derive(Clone, Debug, Default)]
-pub struct Audit {
+pub struct HashCheck {
     /// Whether a linearizable read of this member has succeeded, so that it has caught up and knows
     /// the voters.
     pub is_current: bool,
     /// This member's own status, from before its peers were queried.
-    pub own: Testimony,
+    pub own: PeerReport,
     /// The corruption that [`check_database`] has found.
     pub damage: Option<String>,
     /// This member's hash for each requested revision, in order, as far as it still had them.
     pub hashes: Vec<KvHash>,
     /// The other voters that have responded, by ID.
-    pub witnesses: BTreeMap<u64, Witness>,
+    pub peer_responses: BTreeMap<u64, PeerResponses>,
 }
 
-impl Audit {
+impl HashCheck {
     /// Whether a majority confirms the data. The responses of the other voters then need not be
     /// awaited.
     #[must_use]
     pub fn is_confirmed(&self, cluster: &Cluster) -> bool {
-        let do_tables_agree = self.compare_tables(cluster) <= Verdict::Confirmed;
-        do_tables_agree && self.evaluate(cluster) == Verdict::Confirmed
+        let do_tables_agree = self.compare_tables(cluster) <= HashCheckResult::Confirmed;
+        do_tables_agree && self.evaluate(cluster) == HashCheckResult::Confirmed
     }
 
     /// The result from pages and hashes alone. It ignores histories, and so is never
-    /// [`Verdict::Diverged`].
-    pub(super) fn evaluate(&self, cluster: &Cluster) -> Verdict {
+    /// [`HashCheckResult::Diverged`].
+    pub(super) fn evaluate(&self, cluster: &Cluster) -> HashCheckResult {
         if self.damage.is_some() {
-            return Verdict::Damaged;
+            return HashCheckResult::Damaged;
         }
         let mut results = (0..self.hashes.len())
             .map(|position| compare_with_majority(&self.votes(position), cluster));
         // Only the first comparison covers the present data, so the others cannot confirm it.
-        let first = results.next().unwrap_or(Verdict::Unknown);
+        let first = results.next().unwrap_or(HashCheckResult::Unknown);
         // The hash of leases, users and roles counts only if a majority contradicts it: in etcd
         // 3.4, each member computed its own password hashes.
-        let tables_result =
-            Some(self.compare_tables(cluster)).filter(|result| *result == Verdict::Outvoted);
-        let others = results.chain(tables_result).filter(|result| *result != Verdict::Confirmed);
+        let tables_result = Some(self.compare_tables(cluster))
+            .filter(|result| *result == HashCheckResult::Outvoted);
+        let others =
+            results.chain(tables_result).filter(|result| *result != HashCheckResult::Confirmed);
         match others.fold(first, Ord::max) {
-            Verdict::Confirmed if !self.is_current => Verdict::Unknown,
-            Verdict::Outvoted if !self.is_current => Verdict::Disputed,
-            Verdict::Disputed
+            HashCheckResult::Confirmed if !self.is_current => HashCheckResult::Unknown,
+            HashCheckResult::Outvoted if !self.is_current => HashCheckResult::Disputed,
+            HashCheckResult::Disputed
                 if tables_result.is_none() && self.are_differing_voters_corrupted() =>
             {
                 if self.is_tie_breaking_learner(cluster) {
-                    Verdict::Confirmed
+                    HashCheckResult::Confirmed
                 } else {
-                    Verdict::Unknown
+                    HashCheckResult::Unknown
                 }
             }
             result => result,
@@ -164,7 +165,7 @@ impl Audit {
     fn are_differing_voters_corrupted(&self) -> bool {
         (0..self.hashes.len()).map(|position| self.votes(position)).all(|votes| {
             let mut differing = votes.others.iter().filter(|(_, vote)| **vote != votes.local);
-            differing.all(|(id, _)| !self.witnesses[id].is_healthy())
+            differing.all(|(id, _)| !self.peer_responses[id].is_healthy())
         })
     }
 
@@ -187,13 +188,13 @@ impl Audit {
     /// for a member that has caught up and still lacks it.
     fn votes(&self, position: usize) -> Votes<Option<u32>> {
         let local = to_hash(self.hashes[position]);
-        let vote = |peer: &Witness| match peer.hashes.get(position).copied()?? {
+        let vote = |peer: &PeerResponses| match peer.hashes.get(position).copied()?? {
             PeerHash::Known(hash) if local.is_comparable(to_hash(hash)) => Some(Some(hash.hash)),
             PeerHash::Future if peer.is_current => Some(None),
             // The peer has no vote.
             PeerHash::Known(_) | PeerHash::Future | PeerHash::Compacted => None,
         };
-        let others = self.witnesses.iter().filter_map(|(id, peer)| Some((*id, vote(peer)?)));
+        let others = self.peer_responses.iter().filter_map(|(id, peer)| Some((*id, vote(peer)?)));
         Votes { local: Some(local.value), others: others.collect() }
     }
 
@@ -201,14 +202,14 @@ impl Audit {
     pub(super) fn is_outvoted_on(&self, hash: KvHash, cluster: &Cluster) -> bool {
         let position = self.hashes.iter().position(|local| *local == hash);
         position.is_some_and(|position| {
-            compare_with_majority(&self.votes(position), cluster) == Verdict::Outvoted
+            compare_with_majority(&self.votes(position), cluster) == HashCheckResult::Outvoted
         })
     }
 
-    fn compare_tables(&self, cluster: &Cluster) -> Verdict {
-        let Some(local) = self.own.tables else { return Verdict::Unknown };
-        let others = self.witnesses.iter().filter_map(|(id, peer)| {
-            let tables = peer.testimony.as_ref()?.tables?;
+    fn compare_tables(&self, cluster: &Cluster) -> HashCheckResult {
+        let Some(local) = self.own.tables else { return HashCheckResult::Unknown };
+        let others = self.peer_responses.iter().filter_map(|(id, peer)| {
+            let tables = peer.peer_report.as_ref()?.tables?;
             tables.is_comparable(&local).then_some((*id, tables.hash))
         });
         compare_with_majority(&Votes { local: local.hash, others: others.collect() }, cluster)
@@ -247,7 +248,7 @@ impl Audit {
     pub(super) fn sources(&self, local_state: &LocalState<'_>, cluster: &Cluster) -> Vec<u64> {
         let mut groups: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for voter in cluster.voters() {
-            if let Some(peer) = self.witnesses.get(&voter.id)
+            if let Some(peer) = self.peer_responses.get(&voter.id)
                 && let Some(PeerHash::Known(hash)) = peer.hash_at_local_revision()
                 && peer.is_current
                 && peer.is_healthy()
@@ -267,9 +268,10 @@ impl Audit {
         local_state: &LocalState<'_>,
         cluster: &Cluster,
     ) -> Option<u64> {
-        let is_eligible = |peer: &Witness| peer.is_healthy() && peer.has_any_hash();
-        let voters = cluster.voters().filter_map(|voter| self.witnesses.get_key_value(&voter.id));
-        let index = |peer: &Witness| peer.testimony.as_ref().map(|report| report.index);
+        let is_eligible = |peer: &PeerResponses| peer.is_healthy() && peer.has_any_hash();
+        let voters =
+            cluster.voters().filter_map(|voter| self.peer_responses.get_key_value(&voter.id));
+        let index = |peer: &PeerResponses| peer.peer_report.as_ref().map(|report| report.index);
         let most_up_to_date =
             voters.filter(|(_, peer)| is_eligible(peer)).max_by_key(|(_, peer)| index(peer));
         let source = self.sources(local_state, cluster).first().copied();
@@ -281,7 +283,7 @@ impl Audit {
     pub(super) fn diverged_voters<'a>(
         &'a self,
         cluster: &'a Cluster,
-    ) -> impl Iterator<Item = &'a Witness> {
+    ) -> impl Iterator<Item = &'a PeerResponses> {
         self.voters(cluster).filter(|peer| peer.conflicts_with(&self.own.history))
     }
 
@@ -291,20 +293,22 @@ impl Audit {
     pub(super) fn has_diverged_voter(&self) -> bool {
         let local = self.hashes.first().copied().map(PeerHash::Known);
         let mut others =
-            self.witnesses.values().filter(|peer| peer.hash_at_local_revision() != local);
+            self.peer_responses.values().filter(|peer| peer.hash_at_local_revision() != local);
         others.any(|peer| peer.conflicts_with(&self.own.history))
     }
 
     /// The other members that have this member's hash, with their status reports.
-    pub(super) fn peers_with_same_hash(&self) -> impl Iterator<Item = (u64, &Testimony)> {
+    pub(super) fn peers_with_same_hash(&self) -> impl Iterator<Item = (u64, &PeerReport)> {
         let local = self.hashes.first().copied().map(PeerHash::Known);
-        let matching_peers =
-            self.witnesses.iter().filter(move |(_, peer)| peer.hash_at_local_revision() == local);
-        matching_peers.filter_map(|(id, peer)| Some((*id, peer.testimony.as_ref()?)))
+        let matching_peers = self
+            .peer_responses
+            .iter()
+            .filter(move |(_, peer)| peer.hash_at_local_revision() == local);
+        matching_peers.filter_map(|(id, peer)| Some((*id, peer.peer_report.as_ref()?)))
     }
 
-    fn voters<'a>(&'a self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Witness> {
-        cluster.voters().filter_map(|voter| self.witnesses.get(&voter.id))
+    fn voters<'a>(&'a self, cluster: &'a Cluster) -> impl Iterator<Item = &'a PeerResponses> {
+        cluster.voters().filter_map(|voter| self.peer_responses.get(&voter.id))
     }
 
     /// Whether the CORRUPT alarm of a member no longer applies: no voter differs, and the member is
@@ -329,15 +333,15 @@ struct Votes<T> {
     others: BTreeMap<u64, T>,
 }
 
-fn compare_with_majority<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> Verdict {
+fn compare_with_majority<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> HashCheckResult {
     let local = &votes.local;
     let vote = |id| if id == cluster.local_id() { Some(local) } else { votes.others.get(&id) };
     let voter_hashes = || cluster.voters().filter_map(|voter| Some((voter.id, vote(voter.id)?)));
     match majority(voter_hashes(), cluster.voters().count()) {
-        Some(winner) if winner == local => Verdict::Confirmed,
-        Some(_) => Verdict::Outvoted,
-        None if voter_hashes().all(|(_, vote)| vote == local) => Verdict::Unknown,
-        None => Verdict::Disputed,
+        Some(winner) if winner == local => HashCheckResult::Confirmed,
+        Some(_) => HashCheckResult::Outvoted,
+        None if voter_hashes().all(|(_, vote)| vote == local) => HashCheckResult::Unknown,
+        None => HashCheckResult::Disputed,
     }
 }
 
@@ -349,19 +353,19 @@ mod tests {
 
     /// The check result for the first of `hashes`, which are ID, hash and compact revision. Members
     /// 1 to 3 vote, and 4 is a learner.
-    fn result(hashes: &[(u64, u32, i64)]) -> Verdict {
+    fn result(hashes: &[(u64, u32, i64)]) -> HashCheckResult {
         let member = |id| Member { id, is_learner: id == 4, ..Member::default() };
         let hash = |(_, hash, compact_revision)| KvHash { hash, compact_revision, revision: 9 };
-        let peer = |vote| Witness {
+        let peer = |vote| PeerResponses {
             is_current: true,
-            testimony: None,
+            peer_report: None,
             hashes: vec![Some(PeerHash::Known(hash(vote)))],
         };
-        let check = Audit {
+        let check = HashCheck {
             is_current: true,
             hashes: vec![hash(hashes[0])],
-            witnesses: hashes[1..].iter().map(|vote| (vote.0, peer(*vote))).collect(),
-            ..Audit::default()
+            peer_responses: hashes[1..].iter().map(|vote| (vote.0, peer(*vote))).collect(),
+            ..HashCheck::default()
         };
         let mut cluster = Cluster::from_members(1, (1..=4).map(member));
         cluster.set_ids(hashes[0].0, 1);
@@ -370,39 +374,40 @@ mod tests {
 
     #[test]
     fn a_majority_of_the_voters_decides() {
-        assert_eq!(result(&[(1, 7, 0), (2, 7, 0), (3, 8, 0)]), Verdict::Confirmed);
-        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (3, 8, 0)]), Verdict::Outvoted);
-        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (3, 9, 0)]), Verdict::Disputed);
+        assert_eq!(result(&[(1, 7, 0), (2, 7, 0), (3, 8, 0)]), HashCheckResult::Confirmed);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (3, 8, 0)]), HashCheckResult::Outvoted);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (3, 9, 0)]), HashCheckResult::Disputed);
     }
 
     #[test]
     fn learners_and_hashes_of_other_revisions_do_not_count() {
-        assert_eq!(result(&[(4, 7, 0), (1, 7, 0)]), Verdict::Unknown);
-        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (4, 8, 0)]), Verdict::Disputed);
-        assert_eq!(result(&[(1, 7, 0), (2, 8, 5), (3, 8, 5)]), Verdict::Unknown);
+        assert_eq!(result(&[(4, 7, 0), (1, 7, 0)]), HashCheckResult::Unknown);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (4, 8, 0)]), HashCheckResult::Disputed);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 5), (3, 8, 5)]), HashCheckResult::Unknown);
     }
 
     #[test]
     fn a_learner_decides_a_tie_only_against_a_voter_that_knows_of_its_corruption() {
         let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-        let peer = |is_sound, response: Option<u32>| Witness {
+        let peer = |is_sound, response: Option<u32>| PeerResponses {
             is_current: true,
-            testimony: Some(Testimony { is_sound, ..Testimony::default() }),
+            peer_report: Some(PeerReport { is_sound, ..PeerReport::default() }),
             hashes: vec![response.map(hash).map(PeerHash::Known)],
         };
         let member = |id| Member { id, is_learner: id == 3, ..Member::default() };
         let mut cluster = Cluster::from_members(1, (1..=3).map(member));
         cluster.set_ids(3, 1);
         for (source, other, result) in [
-            (peer(true, Some(7)), peer(false, Some(8)), Verdict::Confirmed),
-            (peer(true, Some(7)), peer(true, Some(8)), Verdict::Disputed),
-            (peer(false, Some(7)), peer(false, Some(8)), Verdict::Unknown),
+            (peer(true, Some(7)), peer(false, Some(8)), HashCheckResult::Confirmed),
+            (peer(true, Some(7)), peer(true, Some(8)), HashCheckResult::Disputed),
+            (peer(false, Some(7)), peer(false, Some(8)), HashCheckResult::Unknown),
             // Nothing has been compared with the source's data.
-            (peer(true, Some(7)), peer(false, None), Verdict::Unknown),
+            (peer(true, Some(7)), peer(false, None), HashCheckResult::Unknown),
         ] {
             let hashes = vec![hash(7)];
-            let witnesses = [(1, source), (2, other)].into();
-            let check = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
+            let peer_responses = [(1, source), (2, other)].into();
+            let check =
+                HashCheck { is_current: true, hashes, peer_responses, ..HashCheck::default() };
             assert_eq!(check.evaluate(&cluster), result);
         }
     }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::reservation::Reservations;
 use crate::handshake;
-use crate::term_start::{self, Opening};
+use crate::term_start::{self, TermStart};
 
 /// The number of terms that are remembered.
 const SPANS_MAX: usize = 256;
@@ -86,7 +86,7 @@ pub struct History {
     /// The reservations that these entries leave open.
     pub(super) reservations: Reservations,
     /// The beginning of the last term in this process's log, which may not be applied yet.
-    term_start: Opening,
+    term_start: TermStart,
     /// The spans of the member whose snapshot has last begun to arrive, or of the cluster that an
     /// empty member has entered.
     offered: Vec<TermSpan>,
@@ -198,17 +198,17 @@ impl History {
         }
     }
 
-    /// Sets [`Replica::opening`](crate::Replica::opening). The bootstrap term has no leader, and
+    /// Sets [`Replica::term_start`](crate::Replica::opening). The bootstrap term has no leader, and
     /// another kind of checksum.
-    pub fn set_opening(&mut self, term_start: Opening) {
+    pub fn set_term_start(&mut self, term_start: TermStart) {
         self.term_start =
-            if term_start.term > BOOTSTRAP_TERM { term_start } else { Opening::default() };
+            if term_start.term > BOOTSTRAP_TERM { term_start } else { TermStart::default() };
     }
 
     /// This history as it is reported to peers. A removal that was proposed twice can reopen a
     /// reservation whose successor has already joined and been removed.
     #[must_use]
-    pub fn for_testimony(&self, cluster: &Cluster) -> Self {
+    pub fn for_peer_report(&self, cluster: &Cluster) -> Self {
         let reservations = self.reservations.without(|id| cluster.is_removed(id));
         Self { reservations, offered: Vec::new(), ..self.clone() }
     }
@@ -352,7 +352,7 @@ impl History {
         let Some((newest, earlier)) = self.spans.split_last() else { return Bytes::new() };
         let (old, recent) = earlier.split_at(earlier.len().saturating_sub(SUMMARY_TERMS_MAX));
         let mut out = vec![handshake::VERSION];
-        let Opening { term, index, checksum } = self.term_start;
+        let TermStart { term, index, checksum } = self.term_start;
         TermSpan { term, first: index, last: index, checksum }.encode(&mut out);
         for span in old.first().into_iter().chain(recent) {
             span.encode(&mut out);
@@ -377,7 +377,7 @@ impl History {
     /// Whether this member knows a different start of the same term, or has applied an earlier term
     /// where a new one begins.
     fn has_other_term_start(&self, remote: &TermSpan) -> bool {
-        let Opening { term, index, checksum } = self.term_start;
+        let TermStart { term, index, checksum } = self.term_start;
         let applied = self.spans.binary_search_by_key(&remote.term, |span| span.term);
         let has_applied_another = applied
             .is_ok_and(|position| checksums_differ(self.spans[position].checksum, remote.checksum));
@@ -537,12 +537,12 @@ mod tests {
     fn a_second_leader_of_a_term_is_rejected_before_anything_of_it_is_applied() {
         let common = log(&[], 0, &[3, 3]);
         let with_log = |log: &[Entry], batch| {
-            let mut term_start = Opening::default();
+            let mut term_start = TermStart::default();
             for entries in log.chunks(batch) {
                 term_start.follow(entries, |index| Some(log[index.checked_sub(2)? as usize].term));
             }
             let mut history = history(&common[..6], 2);
-            history.set_opening(term_start);
+            history.set_term_start(term_start);
             history
         };
         let local = log(&common, 1, &[2]);

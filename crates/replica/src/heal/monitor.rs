@@ -17,9 +17,10 @@ use shell::MemberWords;
 use self::stored_journal::StoredJournal;
 use super::hash_check::may_change_by_compaction;
 use super::journal::{Journal, Stage};
-use super::peer_report::{LocalState, Relation, Witness};
+use super::peer_report::{LocalState, PeerResponses, Relation};
 use super::{
-    Audit, Files, History, LastAudit, LearnerLimit, Loss, Obstacle, Repairs, Start, Status, Verdict,
+    Blocker, Files, HashCheck, HashCheckResult, History, LastHashCheck, LearnerLimit, Loss,
+    Repairs, Start, Status,
 };
 use crate::member_type::MemberType;
 use crate::{ConfProposal, Event};
@@ -62,7 +63,7 @@ pub struct MonitorOptions {
 
 /// The state of the member at the moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct MemberState<'a> {
     /// The time since the member has started.
     pub uptime: Duration,
     /// The time since the Unix epoch. It is only reported.
@@ -83,9 +84,9 @@ pub struct Facts<'a> {
 #[derive(Debug)]
 pub enum Action {
     /// Run a hash check at these revisions, where 0 is each member's newest. Unless this is a dry
-    /// run, first repair the corrupted pages that can be repaired. Call [`Monitor::on_audit`]
+    /// run, first repair the corrupted pages that can be repaired. Call [`Monitor::on_hash_check`]
     /// before the next poll.
-    Audit(Vec<i64>),
+    HashCheck(Vec<i64>),
     /// Pass this event to the replica.
     Consensus(Event),
     /// Send the deferred snapshot.
@@ -143,12 +144,12 @@ pub struct Monitor<D> {
 #[derive(Clone, Debug)]
 struct Alarm {
     text: String,
-    obstacle: Option<Obstacle>,
+    blocker: Option<Blocker>,
 }
 
-impl From<Obstacle> for Alarm {
-    fn from(obstacle: Obstacle) -> Self {
-        Self { text: String::new(), obstacle: Some(obstacle) }
+impl From<Blocker> for Alarm {
+    fn from(blocker: Blocker) -> Self {
+        Self { text: String::new(), blocker: Some(blocker) }
     }
 }
 
@@ -213,15 +214,15 @@ impl<D: Disk> Monitor<D> {
     }
 
     /// The result of the last hash check.
-    pub fn verdict(&self) -> Option<Verdict> {
+    pub fn last_result(&self) -> Option<HashCheckResult> {
         self.status.last_audit.map(|hash_check| hash_check.verdict)
     }
 
-    /// The value of [`Testimony::is_sound`](super::Testimony::is_sound). Other members must see it
-    /// before the next hash check begins. Of two corrupted members, at least one then knows of the
-    /// other, and stays.
+    /// The value of [`PeerReport::is_sound`](super::PeerReport::is_sound). Other members must see
+    /// it before the next hash check begins. Of two corrupted members, at least one then knows of
+    /// the other, and stays.
     pub fn is_sound(&self) -> bool {
-        self.verdict() < Some(Verdict::Outvoted)
+        self.last_result() < Some(HashCheckResult::Outvoted)
     }
 
     /// Whether the next hash check needs responses from all voters, and not only from a majority
@@ -235,10 +236,10 @@ impl<D: Disk> Monitor<D> {
     /// Why this member needs an operator, with the commands for it.
     pub fn alarm(&self, words: &MemberWords) -> Option<String> {
         match &self.alarm {
-            Some(Alarm { text, obstacle: Some(obstacle) }) => {
-                Some(format!("{text}{}", obstacle.describe(words)))
+            Some(Alarm { text, blocker: Some(blocker) }) => {
+                Some(format!("{text}{}", blocker.describe(words)))
             }
-            Some(Alarm { text, obstacle: None }) => Some(text.clone()),
+            Some(Alarm { text, blocker: None }) => Some(text.clone()),
             None => self.learner_alarm.clone(),
         }
     }
@@ -259,18 +260,18 @@ impl<D: Disk> Monitor<D> {
     }
 
     /// Counts pages that were repaired.
-    pub fn note_mended(&mut self, pages: u64) {
+    pub fn note_repaired(&mut self, pages: u64) {
         let repairs = &mut self.journal.meta.repairs;
         repairs.pages = repairs.pages.saturating_add(pages);
     }
 
     /// Records that [`History::admits`] has rejected a message. Returns whether it is the first for
     /// a while, and so worth a report.
-    pub fn note_refusal(&mut self, uptime: Duration) -> bool {
+    pub fn note_rejection(&mut self, uptime: Duration) -> bool {
         let is_first = self.rejected_at.is_none_or(|at| uptime > at + REJECTION_REPORT_RESET);
         self.rejected_at = Some(uptime);
         if is_first {
-            self.audit_soon();
+            self.check_soon();
         }
         is_first
     }
@@ -306,13 +307,13 @@ impl<D: Disk> Monitor<D> {
     /// its data to a majority.
     pub fn hold_snapshot(&mut self, message: Message) {
         self.deferred_snapshots.push(message);
-        if self.verdict() < Some(Verdict::Disputed) {
-            self.audit_soon();
+        if self.last_result() < Some(HashCheckResult::Disputed) {
+            self.check_soon();
         }
     }
 
     /// Makes the next hash check due, for example because a snapshot has replaced the data.
-    pub fn audit_soon(&mut self) {
+    pub fn check_soon(&mut self) {
         self.hash_check_at = Duration::ZERO;
         self.retries = 0;
     }
@@ -322,19 +323,20 @@ impl<D: Disk> Monitor<D> {
     /// # Errors
     /// If the journal has a flag that is no longer safe, and even overwriting it in place fails.
     /// The member must then stop.
-    pub fn poll(&mut self, state: Facts<'_>) -> io::Result<Option<Action>> {
-        let Facts { uptime, cluster, .. } = state;
-        let is_corrupted =
-            state.reader.has_met_damage() || self.corruption_outside_hash_checks(state).is_some();
+    pub fn poll(&mut self, state: MemberState<'_>) -> io::Result<Option<Action>> {
+        let MemberState { uptime, cluster, .. } = state;
+        let is_corrupted = state.reader.has_met_corruption()
+            || self.corruption_outside_hash_checks(state).is_some();
         let is_newly_corrupted = is_corrupted && !self.is_corrupted;
         if is_newly_corrupted || state.alarms != self.alarms {
             self.is_corrupted = is_corrupted;
             self.alarms = state.alarms.to_vec();
-            self.audit_soon();
+            self.check_soon();
         }
         self.update_journal(state)?;
         self.check_learners(state);
-        let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_correct_minority;
+        let is_verified =
+            self.last_result() == Some(HashCheckResult::Confirmed) || self.is_correct_minority;
         let may_promote = is_verified
             && !self.stored_journal.is_provisional()
             && !self.options.is_dry_run
@@ -348,7 +350,7 @@ impl<D: Disk> Monitor<D> {
         }
         // If the quorum needs the receivers of the snapshots, no hash check can end before they
         // have them.
-        let is_trusted = self.verdict() < Some(Verdict::Disputed);
+        let is_trusted = self.last_result() < Some(HashCheckResult::Disputed);
         let must_skip_check =
             !self.deferred_snapshots.is_empty() && !self.has_quorum_without_receivers(cluster);
         if is_trusted && must_skip_check {
@@ -364,21 +366,22 @@ impl<D: Disk> Monitor<D> {
         Ok(None)
     }
 
-    fn start_hash_check(&mut self, state: Facts<'_>) -> Action {
+    fn start_hash_check(&mut self, state: MemberState<'_>) -> Action {
         self.hash_check_at = state.uptime;
         self.revision = state.reader.current_revision();
         let mut revisions = revisions_to_compare(self.revision, state);
-        let is_unconfirmed = self.verdict().is_some_and(|result| result != Verdict::Confirmed);
+        let is_unconfirmed =
+            self.last_result().is_some_and(|result| result != HashCheckResult::Confirmed);
         if is_unconfirmed && let Some(confirmed) = self.confirmed_hash() {
             // The hash of the last confirmed revision shows which side has changed since.
             revisions.push(confirmed.revision);
         }
-        Action::Audit(revisions)
+        Action::HashCheck(revisions)
     }
 
     /// Raises an alarm for a learner that has added itself at a wrong URL, since it keeps others
     /// from healing.
-    fn check_learners(&mut self, Facts { uptime, cluster, releases, .. }: Facts<'_>) {
+    fn check_learners(&mut self, MemberState { uptime, cluster, releases, .. }: MemberState<'_>) {
         let unresponsive = cluster.members().find(|member| {
             let is_new =
                 member.is_learner && !member.is_started() && member.id != cluster.local_id();
@@ -407,14 +410,14 @@ impl<D: Disk> Monitor<D> {
         cluster.is_quorum(cluster.voters().filter(|voter| !awaits_snapshot(voter)).count())
     }
 
-    fn corruption_outside_hash_checks(&self, state: Facts<'_>) -> Option<&'static str> {
-        if state.reader.has_met_damaged_row() {
+    fn corruption_outside_hash_checks(&self, state: MemberState<'_>) -> Option<&'static str> {
+        if state.reader.has_met_corrupted_record() {
             return Some("a read has met a damaged row");
         }
         if self.files.is_database_gone() { Some("its file was deleted") } else { None }
     }
 
-    fn update_journal(&mut self, state: Facts<'_>) -> io::Result<()> {
+    fn update_journal(&mut self, state: MemberState<'_>) -> io::Result<()> {
         let meta = &mut self.journal.meta;
         if state.history.rewrites() != self.rewrites {
             self.rewrites = state.history.rewrites();
@@ -450,26 +453,30 @@ impl<D: Disk> Monitor<D> {
     ///
     /// # Errors
     /// As [`Monitor::poll`].
-    pub fn on_audit(&mut self, state: Facts<'_>, mut hash_check: Audit) -> io::Result<Vec<Action>> {
+    pub fn on_hash_check(
+        &mut self,
+        state: MemberState<'_>,
+        mut hash_check: HashCheck,
+    ) -> io::Result<Vec<Action>> {
         let cluster = state.cluster;
         self.add_other_corruption(state, &mut hash_check);
         let local_state = self.local_state(&hash_check);
         let was_healthy = self.is_sound();
         let mut result = self.evaluate(&hash_check, &local_state, cluster);
-        self.is_correct_minority = result == Verdict::Outvoted
+        self.is_correct_minority = result == HashCheckResult::Outvoted
             && !was_healthy
             && self.is_proven_correct(&hash_check, cluster);
-        let is_unproven = result == Verdict::Outvoted
+        let is_unproven = result == HashCheckResult::Outvoted
             && !self.is_verifying()
             && hash_check.lacks_proof_from_healthy_voters(&local_state, cluster);
         if self.is_correct_minority || is_unproven {
-            result = Verdict::Diverged;
+            result = HashCheckResult::Diverged;
         }
-        let last = LastAudit { time: state.time, revision: self.revision, verdict: result };
+        let last = LastHashCheck { time: state.time, revision: self.revision, verdict: result };
         self.status.last_audit = Some(last);
         *self.status.audits.entry(result).or_default() += 1;
 
-        if result < Verdict::Disputed {
+        if result < HashCheckResult::Disputed {
             self.journal.meta.copies = 0;
         }
         // Voters with a different history, whose messages this member rejects, matter only if it
@@ -486,30 +493,30 @@ impl<D: Disk> Monitor<D> {
 
         let mut actions = Vec::new();
         match result {
-            Verdict::Unknown | Verdict::Disputed if is_isolated => {
-                self.alarm = Some(Obstacle::OtherHistory.into());
+            HashCheckResult::Unknown | HashCheckResult::Disputed if is_isolated => {
+                self.alarm = Some(Blocker::OtherHistory.into());
             }
-            Verdict::Unknown => {}
-            Verdict::Confirmed => actions = self.on_confirmed(state, &hash_check),
-            Verdict::Disputed => {
-                self.alarm = Some(Alarm { text: NO_MAJORITY_ALARM.to_owned(), obstacle: None });
+            HashCheckResult::Unknown => {}
+            HashCheckResult::Confirmed => actions = self.on_confirmed(state, &hash_check),
+            HashCheckResult::Disputed => {
+                self.alarm = Some(Alarm { text: NO_MAJORITY_ALARM.to_owned(), blocker: None });
             }
-            Verdict::Diverged => self.on_diverged(&hash_check, &local_state, cluster),
+            HashCheckResult::Diverged => self.on_diverged(&hash_check, &local_state, cluster),
             // Only a second such result stops the member, because the hash of an etcd member can be
             // wrong during a compaction.
-            Verdict::Outvoted | Verdict::Damaged if was_healthy => {}
-            Verdict::Outvoted | Verdict::Damaged => {
+            HashCheckResult::Outvoted | HashCheckResult::Damaged if was_healthy => {}
+            HashCheckResult::Outvoted | HashCheckResult::Damaged => {
                 let reason = self.describe_corruption(&hash_check);
-                let obstacle = self.stop_blocker(state, &hash_check, &local_state);
-                let advice = match obstacle {
+                let blocker = self.stop_blocker(state, &hash_check, &local_state);
+                let advice = match blocker {
                     None if self.options.is_dry_run => DRY_RUN_ADVICE,
                     None if self.can_record_loss(state.uptime) => {
-                        return Ok(vec![Action::Stop(Loss::Damage, reason)]);
+                        return Ok(vec![Action::Stop(Loss::Corruption, reason)]);
                     }
                     None => JOURNAL_UNWRITABLE,
                     Some(_) => "",
                 };
-                self.alarm = Some(Alarm { text: format!("{reason}; {advice}"), obstacle });
+                self.alarm = Some(Alarm { text: format!("{reason}; {advice}"), blocker });
             }
         }
         if hash_check.has_diverged_voter() {
@@ -523,14 +530,16 @@ impl<D: Disk> Monitor<D> {
     }
 
     /// Adds corruption that was detected outside a hash check, or by a change of a confirmed hash.
-    fn add_other_corruption(&mut self, state: Facts<'_>, hash_check: &mut Audit) {
+    fn add_other_corruption(&mut self, state: MemberState<'_>, hash_check: &mut HashCheck) {
         let other_corruption = self.corruption_outside_hash_checks(state);
         if hash_check.damage.is_none() {
             hash_check.damage = other_corruption.map(str::to_owned);
         }
         self.is_corrupted = hash_check.damage.is_some();
-        let is_undecided =
-            matches!(hash_check.evaluate(state.cluster), Verdict::Unknown | Verdict::Disputed);
+        let is_undecided = matches!(
+            hash_check.evaluate(state.cluster),
+            HashCheckResult::Unknown | HashCheckResult::Disputed
+        );
         if is_undecided && self.confirmed_hash().is_some_and(|hash| hash_check.has_changed(hash)) {
             hash_check.damage = Some(HASH_CHANGED.to_owned());
         }
@@ -540,7 +549,7 @@ impl<D: Disk> Monitor<D> {
     /// them: a majority, or any voter if the data is only a restored backup. Startup recovery may
     /// decide otherwise after the stop, so each such stop doubles the time for which the member
     /// must have run.
-    fn can_adopt_other_history(&self, state: Facts<'_>, hash_check: &Audit) -> bool {
+    fn can_adopt_other_history(&self, state: MemberState<'_>, hash_check: &HashCheck) -> bool {
         let hash = hash_check.hashes.first().copied();
         let matching_voters =
             hash_check.diverged_voters(state.cluster).filter(|peer| peer.has_hash(hash)).count();
@@ -551,7 +560,7 @@ impl<D: Disk> Monitor<D> {
         has_enough_matching && has_run_long_enough && !self.options.is_dry_run
     }
 
-    fn local_state<'a>(&self, hash_check: &'a Audit) -> LocalState<'a> {
+    fn local_state<'a>(&self, hash_check: &'a HashCheck) -> LocalState<'a> {
         let meta = &self.journal.meta;
         // Members without self-healing show no history. But histories fork only at elections, so
         // they still share this member's if the term has not changed since a majority confirmed the
@@ -569,19 +578,21 @@ impl<D: Disk> Monitor<D> {
 
     fn evaluate(
         &self,
-        hash_check: &Audit,
+        hash_check: &HashCheck,
         local_state: &LocalState<'_>,
         cluster: &Cluster,
-    ) -> Verdict {
+    ) -> HashCheckResult {
         let result = hash_check.evaluate(cluster);
         let has_majority = |relation| hash_check.has_majority(local_state, relation, cluster);
         match result {
             // An unverified copy from the leader has no changes that the others could lack, so it
             // never counts as diverged.
             _ if self.is_verifying() => result,
-            Verdict::Confirmed => result,
-            _ if has_majority(Relation::Differs) => Verdict::Diverged,
-            Verdict::Outvoted if !has_majority(Relation::Contains) => Verdict::Diverged,
+            HashCheckResult::Confirmed => result,
+            _ if has_majority(Relation::Differs) => HashCheckResult::Diverged,
+            HashCheckResult::Outvoted if !has_majority(Relation::Contains) => {
+                HashCheckResult::Diverged
+            }
             _ => result,
         }
     }
@@ -589,7 +600,7 @@ impl<D: Disk> Monitor<D> {
     /// Whether the data is correct although it is outvoted, which happens if several members have
     /// the same corruption. A successor knows that if it has built its data from the Raft log.
     /// Others know it if a confirmed hash has changed only on the other side.
-    fn is_proven_correct(&self, hash_check: &Audit, cluster: &Cluster) -> bool {
+    fn is_proven_correct(&self, hash_check: &HashCheck, cluster: &Cluster) -> bool {
         (self.is_verifying() && hash_check.own.history.is_from_start())
             || self.confirmed_hash().is_some_and(|hash| hash_check.is_outvoted_on(hash, cluster))
     }
@@ -599,7 +610,7 @@ impl<D: Disk> Monitor<D> {
         Some(KvHash { hash, compact_revision, revision })
     }
 
-    fn on_confirmed(&mut self, state: Facts<'_>, hash_check: &Audit) -> Vec<Action> {
+    fn on_confirmed(&mut self, state: MemberState<'_>, hash_check: &HashCheck) -> Vec<Action> {
         self.alarm = None;
         self.was_correct_minority = false;
         let meta = &mut self.journal.meta;
@@ -624,7 +635,8 @@ impl<D: Disk> Monitor<D> {
         let is_unchanged = state.reader.current_revision() == self.revision;
         let local_id = state.cluster.local_id();
         let adoptable_peers = hash_check.peers_with_same_hash().filter(|(id, report)| {
-            let prevails = is_unchanged && *id < local_id && hash_check.witnesses[id].is_current;
+            let prevails =
+                is_unchanged && *id < local_id && hash_check.peer_responses[id].is_current;
             prevails || !report.history.conflicts_with(&hash_check.own.history)
         });
         let mut actions: Vec<_> =
@@ -638,7 +650,12 @@ impl<D: Disk> Monitor<D> {
     }
 
     /// Raises the alarm of a member that keeps its data although a majority has other data.
-    fn on_diverged(&mut self, hash_check: &Audit, local_state: &LocalState<'_>, cluster: &Cluster) {
+    fn on_diverged(
+        &mut self,
+        hash_check: &HashCheck,
+        local_state: &LocalState<'_>,
+        cluster: &Cluster,
+    ) {
         let meta = &mut self.journal.meta;
         let blocker = if self.is_correct_minority {
             // A successor regains its predecessor's vote. Only an operator can discard the data,
@@ -646,22 +663,22 @@ impl<D: Disk> Monitor<D> {
             meta.is_provisional = false;
             meta.has_known_origin = false;
             self.was_correct_minority = true;
-            Obstacle::MajorityInDoubt
+            Blocker::MajorityInDoubt
         } else if self.was_correct_minority {
             self.is_correct_minority = true;
-            Obstacle::MajorityInDoubt
+            Blocker::MajorityInDoubt
         } else if hash_check.has_majority(local_state, Relation::Differs, cluster) {
             // The others may overtake this member, and it would then look merely corrupted.
             meta.has_known_origin = false;
-            Obstacle::OtherHistory
+            Blocker::OtherHistory
         } else {
             // A peer that only lags proves nothing.
-            Obstacle::Unproven
+            Blocker::Unproven
         };
         self.alarm = Some(blocker.into());
     }
 
-    fn describe_corruption(&self, hash_check: &Audit) -> String {
+    fn describe_corruption(&self, hash_check: &HashCheck) -> String {
         let summary = match self.is_verifying() {
             true => "the data from the leader failed verification",
             false => "the database is damaged",
@@ -677,10 +694,10 @@ impl<D: Disk> Monitor<D> {
     /// because it may be unable to start again.
     fn stop_blocker(
         &self,
-        state: Facts<'_>,
-        hash_check: &Audit,
+        state: MemberState<'_>,
+        hash_check: &HashCheck,
         local_state: &LocalState<'_>,
-    ) -> Option<Obstacle> {
+    ) -> Option<Blocker> {
         let cluster = state.cluster;
         let is_unverified_learner = self.is_verifying() && cluster.is_local_learner();
         if known_bug!("heal-breaks-quorum") {
@@ -696,14 +713,14 @@ impl<D: Disk> Monitor<D> {
         let sources = hash_check.sources(&local_state, cluster);
         if !cluster.is_quorum(sources.len()) {
             let is_unproven = hash_check.lacks_proof_from_healthy_voters(&local_state, cluster);
-            return Some(if is_unproven { Obstacle::Unproven } else { Obstacle::Needed });
+            return Some(if is_unproven { Blocker::Unproven } else { Blocker::Needed });
         }
-        let gets_copy =
-            !self.is_verifying() && sources.iter().any(|id| hash_check.witnesses[id].repairs());
+        let gets_copy = !self.is_verifying()
+            && sources.iter().any(|id| hash_check.peer_responses[id].repairs());
         if !gets_copy && let Err(error) = cluster.check_room_for_learner(state.releases) {
-            return Some(Obstacle::NoRoom(LearnerLimit::behind(error, cluster.version())));
+            return Some(Blocker::NoRoom(LearnerLimit::behind(error, cluster.version())));
         }
-        if state.uptime < self.earliest_stop { Some(Obstacle::Pause) } else { None }
+        if state.uptime < self.earliest_stop { Some(Blocker::Pause) } else { None }
     }
 
     /// Sends or withholds the snapshots. A leader whose data is in doubt sends none, even if the
@@ -711,41 +728,41 @@ impl<D: Disk> Monitor<D> {
     /// leadership.
     fn release_snapshots(
         &mut self,
-        hash_check: &Audit,
+        hash_check: &HashCheck,
         local_state: &LocalState<'_>,
-        result: Verdict,
+        result: HashCheckResult,
         cluster: &Cluster,
     ) -> Vec<Action> {
         // A receiver that lags cannot prove that it has this member's history. So corruption can
         // look like divergence until another leader has sent the snapshot.
         let is_suspect = match result {
-            Verdict::Diverged => {
+            HashCheckResult::Diverged => {
                 !self.is_correct_minority
                     && !hash_check.has_majority(local_state, Relation::Differs, cluster)
             }
-            result => matches!(result, Verdict::Outvoted | Verdict::Damaged),
+            result => matches!(result, HashCheckResult::Outvoted | HashCheckResult::Damaged),
         };
         // A compaction during the hash check invalidates the comparison, but the next hash check
         // can query the same voter.
         let is_no_receiver =
             |id: u64| self.deferred_snapshots.iter().all(|message| message.to != id);
-        let may_differ = |peer: &Witness| {
+        let may_differ = |peer: &PeerResponses| {
             peer.is_current && peer.is_healthy() && !peer.has_hash(local_state.hash)
         };
-        let awaits_comparison = result == Verdict::Unknown
+        let awaits_comparison = result == HashCheckResult::Unknown
             && !self.deferred_snapshots.is_empty()
             && self.missed_comparisons < MISSED_COMPARISONS_MAX
             && hash_check
-                .witnesses
+                .peer_responses
                 .iter()
                 .any(|(id, peer)| is_no_receiver(*id) && may_differ(peer));
         if awaits_comparison {
             self.missed_comparisons += 1;
-        } else if result != Verdict::Unknown || !self.deferred_snapshots.is_empty() {
+        } else if result != HashCheckResult::Unknown || !self.deferred_snapshots.is_empty() {
             self.missed_comparisons = 0;
         }
         let snapshots = self.deferred_snapshots.drain(..);
-        let is_trusted = result < Verdict::Disputed && !awaits_comparison;
+        let is_trusted = result < HashCheckResult::Disputed && !awaits_comparison;
         if is_trusted || self.is_correct_minority {
             return snapshots.map(Action::SendSnapshot).collect();
         }
@@ -760,14 +777,14 @@ impl<D: Disk> Monitor<D> {
 
     /// Sets the time of the next hash check. The retry delay grows with the duration of a hash
     /// check, so that members with a large database do not hash all the time.
-    fn schedule_hash_check(&mut self, now: Duration, result: Verdict, was_healthy: bool) {
+    fn schedule_hash_check(&mut self, now: Duration, result: HashCheckResult, was_healthy: bool) {
         let elapsed = now.saturating_sub(self.hash_check_at);
         let retries = self.retries;
         self.retries = 0;
         let interval = self.options.interval;
         let delay = match result {
-            Verdict::Confirmed if self.alarms.is_empty() => interval,
-            Verdict::Outvoted | Verdict::Damaged if was_healthy => RETRY_BACKOFF,
+            HashCheckResult::Confirmed if self.alarms.is_empty() => interval,
+            HashCheckResult::Outvoted | HashCheckResult::Damaged if was_healthy => RETRY_BACKOFF,
             _ => {
                 self.retries = DOUBLINGS_MAX.min(retries + 1);
                 interval.min(elapsed.max(RETRY_BACKOFF) * (1 << retries))
@@ -789,7 +806,7 @@ fn awaits_promotion(cluster: &Cluster) -> bool {
 
 /// The newest revision, and during an alarm that of the last compaction, whose hash may have caused
 /// the alarm.
-fn revisions_to_compare(current: i64, state: Facts<'_>) -> Vec<i64> {
+fn revisions_to_compare(current: i64, state: MemberState<'_>) -> Vec<i64> {
     let newest = revision_to_ask(current, state.reader.compact_revision());
     if state.alarms.is_empty() {
         return vec![newest];

@@ -22,7 +22,7 @@ pub enum PeerHash {
 
 /// The status report of a member with self-healing. etcd has no such endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Testimony {
+pub struct PeerReport {
     /// The last index that it has applied.
     pub index: u64,
     /// The terms up to there.
@@ -38,7 +38,7 @@ pub struct Testimony {
     pub repairs: bool,
 }
 
-impl Testimony {
+impl PeerReport {
     /// Whether the local member of `cluster` has removed itself, and its slot is reserved for its
     /// successor.
     #[must_use]
@@ -85,29 +85,29 @@ mod tables {
 
 /// A peer's responses, in the order in which they must be requested.
 #[derive(Clone, Debug, Default)]
-pub struct Witness {
+pub struct PeerResponses {
     /// Whether it has completed a linearizable read, so that it has applied all that its cluster
     /// has committed.
     pub is_current: bool,
     /// `None` if it runs without self-healing. A peer that fails this request is not counted.
-    pub testimony: Option<Testimony>,
+    pub peer_report: Option<PeerReport>,
     /// Its response for each requested revision; `None` where it has failed.
     pub hashes: Vec<Option<PeerHash>>,
 }
 
-impl Witness {
+impl PeerResponses {
     /// Its response for the revision that this member has reached.
     pub(super) fn hash_at_local_revision(&self) -> Option<PeerHash> {
         self.hashes.first().copied().flatten()
     }
 
-    /// See [`Testimony::repairs`].
+    /// See [`PeerReport::repairs`].
     pub(super) fn repairs(&self) -> bool {
-        self.testimony.as_ref().is_some_and(|report| report.repairs)
+        self.peer_report.as_ref().is_some_and(|report| report.repairs)
     }
 
     pub(super) fn conflicts_with(&self, history: &History) -> bool {
-        self.testimony.as_ref().is_some_and(|peer| peer.history.conflicts_with(history))
+        self.peer_report.as_ref().is_some_and(|peer| peer.history.conflicts_with(history))
     }
 
     /// Whether it has this hash for the revision that this member has reached.
@@ -120,9 +120,9 @@ impl Witness {
         matches!(self.hash_at_local_revision(), Some(PeerHash::Known(_)))
     }
 
-    /// See [`Testimony::is_sound`]. A member without self-healing counts as healthy.
+    /// See [`PeerReport::is_sound`]. A member without self-healing counts as healthy.
     pub(super) fn is_healthy(&self) -> bool {
-        self.testimony.as_ref().is_none_or(|report| report.is_sound)
+        self.peer_report.as_ref().is_none_or(|report| report.is_sound)
     }
 }
 
@@ -153,8 +153,8 @@ pub(super) struct LocalState<'a> {
 }
 
 impl LocalState<'_> {
-    pub(super) fn relation(&self, peer: &Witness) -> Relation {
-        let report = peer.testimony.as_ref();
+    pub(super) fn relation(&self, peer: &PeerResponses) -> Relation {
+        let report = peer.peer_report.as_ref();
         let lacks_revision = peer.hash_at_local_revision() == Some(PeerHash::Future);
         let is_behind = lacks_revision || report.is_some_and(|report| report.index < self.index);
         if known_bug!("heal-drops-newer-data") && is_behind {
@@ -186,7 +186,7 @@ impl LocalState<'_> {
     }
 
     /// Whether the peer has a different hash over the same revisions.
-    pub(super) fn is_contradicted_by(&self, peer: &Witness) -> bool {
+    pub(super) fn is_contradicted_by(&self, peer: &PeerResponses) -> bool {
         let (Some(local), Some(PeerHash::Known(remote))) =
             (self.hash, peer.hash_at_local_revision())
         else {

@@ -9,7 +9,7 @@ use cluster::Member;
 use platform::Disk;
 
 use super::journal::{Journal, Stage};
-use super::{Files, Testimony};
+use super::{Files, PeerReport};
 
 /// The check before an ordinary start. The caller queries [`Precheck::urls`] for their status
 /// reports, and waits only briefly unless [`Precheck::is_in_doubt`].
@@ -36,7 +36,7 @@ impl<'a, D: Disk> Precheck<'a, D> {
     /// Whether the member would be kept out if all `awaited` URLs reported another history.
     pub fn is_in_doubt(
         &self,
-        reports: &BTreeMap<String, Testimony>,
+        reports: &BTreeMap<String, PeerReport>,
         awaited: &BTreeSet<String>,
     ) -> bool {
         let may_have_diverged = |voter: &&Member| {
@@ -50,7 +50,7 @@ impl<'a, D: Disk> Precheck<'a, D> {
         self.journal.members.iter().filter(|member| !member.is_learner)
     }
 
-    fn has_diverged(&self, voter: &Member, reports: &BTreeMap<String, Testimony>) -> bool {
+    fn has_diverged(&self, voter: &Member, reports: &BTreeMap<String, PeerReport>) -> bool {
         let mut voter_reports = voter.peer_urls.iter().filter_map(|url| reports.get(url));
         voter_reports.any(|report| report.history.conflicts_with(&self.journal.meta.history))
     }
@@ -61,7 +61,7 @@ impl<'a, D: Disk> Precheck<'a, D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn finish(mut self, reports: &BTreeMap<String, Testimony>) -> io::Result<bool> {
+    pub fn finish(mut self, reports: &BTreeMap<String, PeerReport>) -> io::Result<bool> {
         let diverged = self.voters().filter(|voter| self.has_diverged(voter, reports)).count();
         let may_start = !cluster::is_majority(diverged, self.voters().count());
         if diverged > 0 {

@@ -24,7 +24,9 @@ use self::repair::Repair;
 use super::journal::{Journal, JournalMeta, Stage};
 use super::local_data::LocalData;
 use super::reservation::Reservation;
-use super::{Files, History, LearnerLimit, Obstacle, Refusal, Replacement, Witness, successor};
+use super::{
+    Blocker, Files, HealRejection, History, LearnerLimit, PeerResponses, Replacement, successor,
+};
 use crate::boot::Start;
 
 /// The backoff between replacements starts at one second, and doubles this many times, to 17
@@ -33,7 +35,7 @@ const DOUBLINGS_MAX: u32 = 10;
 
 /// The configuration of the member that is starting, from its flags.
 #[derive(Clone, Debug)]
-pub struct Applicant {
+pub struct StartupConfig {
     /// Its name.
     pub name: String,
     /// Its advertised peer URLs.
@@ -83,22 +85,23 @@ pub struct Round {
     pub elapsed: Duration,
     /// The responses by URL.
     pub answers: BTreeMap<String, Answer>,
-    /// The peers' responses for [`Clearance::revision_to_compare`], if there is one, by URL.
-    pub witnesses: BTreeMap<String, Witness>,
+    /// The peers' responses for [`StartupRecovery::revision_to_compare`], if there is one, by URL.
+    pub peer_responses: BTreeMap<String, PeerResponses>,
     /// The URLs of the peers that report their cluster as fenced by a failover.
     pub superseded_urls: BTreeSet<String>,
-    /// The URLs of the peers in startup recovery whose [`Clearance::cluster_id`] is 0, and that do
-    /// not respond with [`Answer::Empty`].
+    /// The URLs of the peers in startup recovery whose [`StartupRecovery::cluster_id`] is 0, and
+    /// that do not respond with [`Answer::Empty`].
     pub waiting_urls: BTreeSet<String>,
-    /// The URLs at which quorate runs, if [`Clearance::needs_releases`].
+    /// The URLs at which quorate runs, if [`StartupRecovery::needs_releases`].
     pub quorate_urls: BTreeSet<String>,
     /// Those of them at which it runs with `--standby`.
     pub standby_urls: BTreeSet<String>,
-    /// The highest cluster version that a member has reported, if [`Clearance::needs_releases`].
+    /// The highest cluster version that a member has reported, if
+    /// [`StartupRecovery::needs_releases`].
     pub cluster_version: Option<Version>,
 }
 
-/// What the owner of a [`Clearance`] does next.
+/// What the owner of a [`StartupRecovery`] does next.
 #[derive(Debug)]
 pub enum Step {
     /// Start the member.
@@ -115,22 +118,22 @@ pub enum Step {
         message: Box<Message>,
     },
     /// Fetch the database of the member at this URL into [`Files::receive_copy`], and call
-    /// [`Clearance::take_copy`].
+    /// [`StartupRecovery::take_copy`].
     Copy(String),
     /// Retry later.
-    Wait(Obstacle),
+    Wait(Blocker),
     /// Give up.
-    Refuse(Refusal),
+    Refuse(HealRejection),
 }
 
 /// Startup recovery for a member without usable data. The caller requests the member list from all
-/// of [`Clearance::urls`], passes the responses to [`Clearance::step`], and repeats this until the
-/// member may start.
+/// of [`StartupRecovery::urls`], passes the responses to [`StartupRecovery::step`], and repeats
+/// this until the member may start.
 #[derive(Debug)]
-pub struct Clearance<D> {
+pub struct StartupRecovery<D> {
     files: Files<D>,
     journal: Journal,
-    config: Applicant,
+    config: StartupConfig,
     /// Set if the member may add itself to a cluster that does not know it.
     join: Option<Join>,
     /// The local data that a replacement would discard.
@@ -163,7 +166,7 @@ pub struct Clearance<D> {
     seen_cluster_ids: BTreeSet<u64>,
 }
 
-impl<D: Disk> Clearance<D> {
+impl<D: Disk> StartupRecovery<D> {
     /// How a member with usable data starts; `None` if it needs startup recovery. `wants_force` is
     /// `--force-new-cluster`.
     ///
@@ -205,12 +208,12 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// Begins or continues startup recovery of a member that cannot [resume](Clearance::resume). It
-    /// reads all of its data.
+    /// Begins or continues startup recovery of a member that cannot
+    /// [resume](StartupRecovery::resume). It reads all of its data.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn new(files: Files<D>, config: Applicant) -> io::Result<Self> {
+    pub fn new(files: Files<D>, config: StartupConfig) -> io::Result<Self> {
         let mut journal = files.load()?;
         let may_resume =
             journal.stage == Stage::Corrupted && !journal.meta.is_provisional && files.has_wal()?;
@@ -226,7 +229,7 @@ impl<D: Disk> Clearance<D> {
             journal.cluster_id = wal_cluster_id;
         }
         let unverified_copy = if journal.meta.is_provisional { local_data.take() } else { None };
-        let file = bolt::open_to_mend(&files.disk, &files.database_path()).ok();
+        let file = bolt::open_for_repair(&files.disk, &files.database_path()).ok();
         let has_wal = local_data.as_ref().is_some_and(|data| data.wal.is_some());
         let may_repair = journal.stage == Stage::Corrupted && has_wal;
         Ok(Self {
@@ -287,7 +290,7 @@ impl<D: Disk> Clearance<D> {
         &self.known_urls() | &self.unlisted_urls
     }
 
-    /// Those of [`Clearance::urls`] that the flags, the journal or a response name.
+    /// Those of [`StartupRecovery::urls`] that the flags, the journal or a response name.
     fn known_urls(&self) -> BTreeSet<String> {
         let members = self.config.others.iter().chain(&self.journal.members);
         let others = members.flat_map(|member| &member.peer_urls).chain(&self.learned_urls);
@@ -301,7 +304,7 @@ impl<D: Disk> Clearance<D> {
     }
 
     /// The revision at which each responding peer must also be queried for its hash and status
-    /// ([`Witness`]).
+    /// ([`PeerResponses`]).
     pub fn revision_to_compare(&self) -> Option<i64> {
         let local_data =
             if self.is_data_proven_replicated { None } else { self.local_data.as_ref() };
@@ -330,7 +333,7 @@ impl<D: Disk> Clearance<D> {
     /// If the disk fails.
     pub fn step(&mut self, round: &Round) -> io::Result<Step> {
         if self.must_stay_removed() {
-            return Ok(Step::Refuse(Refusal::Removed));
+            return Ok(Step::Refuse(HealRejection::Removed));
         }
         if self.repair.is_repaired() {
             return self.start_repaired();
@@ -342,8 +345,8 @@ impl<D: Disk> Clearance<D> {
         let round = &mut self.filter_responses(round);
         self.normalize_hashes(round);
         let step = match self.decide(round)? {
-            Step::Wait(Obstacle::Unanswered) if has_only_unlisted_peers => {
-                Step::Wait(Obstacle::OnlyStrangers)
+            Step::Wait(Blocker::Unanswered) if has_only_unlisted_peers => {
+                Step::Wait(Blocker::OnlyStrangers)
             }
             step => step,
         };
@@ -351,15 +354,13 @@ impl<D: Disk> Clearance<D> {
         // own.
         let invalidates_proof = matches!(
             step,
-            Step::Propose { .. }
-                | Step::Copy(_)
-                | Step::Wait(Obstacle::NoQuorum | Obstacle::NoCopy)
+            Step::Propose { .. } | Step::Copy(_) | Step::Wait(Blocker::NoQuorum | Blocker::NoCopy)
         );
         if invalidates_proof {
             self.is_data_proven_replicated = self.local_data.is_none();
         }
         let is_needed_for_quorum =
-            matches!(step, Step::Wait(Obstacle::NoQuorum | Obstacle::Overtaken))
+            matches!(step, Step::Wait(Blocker::NoQuorum | Blocker::Overtaken))
                 && round.answers.values().any(|response| self.member_list(response).is_some());
         if is_needed_for_quorum {
             self.no_quorum_since.get_or_insert(round.elapsed);
@@ -373,32 +374,32 @@ impl<D: Disk> Clearance<D> {
     /// it. Otherwise returns `step`, in which a more precise reason may replace a general one.
     fn resume_if_stuck(&mut self, step: Step, round: &Round) -> io::Result<Step> {
         let reason = match &step {
-            Step::Wait(Obstacle::NoQuorum)
+            Step::Wait(Blocker::NoQuorum)
                 if self.is_rolled_back() && self.is_next_to_rejoin(round) =>
             {
-                Obstacle::Needed.to_string()
+                Blocker::Needed.to_string()
             }
-            Step::Wait(Obstacle::NoQuorum | Obstacle::Unanswered) if self.waits_to_join(round) => {
-                return Ok(Step::Wait(Obstacle::NoQuorumToJoin));
+            Step::Wait(Blocker::NoQuorum | Blocker::Unanswered) if self.waits_to_join(round) => {
+                return Ok(Step::Wait(Blocker::NoQuorumToJoin));
             }
-            Step::Wait(Obstacle::NoQuorum) if !self.may_resume && self.is_corrupted() => {
-                return Ok(Step::Wait(Obstacle::NoSource));
+            Step::Wait(Blocker::NoQuorum) if !self.may_resume && self.is_corrupted() => {
+                return Ok(Step::Wait(Blocker::NoSource));
             }
-            Step::Wait(Obstacle::OtherHistory) if !self.may_resume && self.is_restored() => {
-                return Ok(Step::Wait(Obstacle::Restored));
+            Step::Wait(Blocker::OtherHistory) if !self.may_resume && self.is_restored() => {
+                return Ok(Step::Wait(Blocker::Restored));
             }
-            Step::Wait(Obstacle::Unproven) if !self.may_resume && self.was_ahead => {
-                return Ok(Step::Wait(Obstacle::OtherHistory));
+            Step::Wait(Blocker::Unproven) if !self.may_resume && self.was_ahead => {
+                return Ok(Step::Wait(Blocker::OtherHistory));
             }
             _ if !self.may_resume => return Ok(step),
             Step::Refuse(rejection) => rejection.to_string(),
-            Step::Wait(Obstacle::Pause) => return Ok(step),
+            Step::Wait(Blocker::Pause) => return Ok(step),
             // Like a healthy member, it stays isolated from a majority with a different history,
             // because Raft would mix their data.
-            Step::Wait(Obstacle::OtherHistory) if self.is_ahead(round) => return Ok(step),
-            Step::Wait(Obstacle::OtherHistory) => Obstacle::OtherHistory.to_string(),
+            Step::Wait(Blocker::OtherHistory) if self.is_ahead(round) => return Ok(step),
+            Step::Wait(Blocker::OtherHistory) => Blocker::OtherHistory.to_string(),
             Step::Wait(_) if round.elapsed < self.config.patience => return Ok(step),
-            Step::Wait(Obstacle::NoQuorum) => Obstacle::Needed.to_string(),
+            Step::Wait(Blocker::NoQuorum) => Blocker::Needed.to_string(),
             Step::Wait(blocker) => blocker.to_string(),
             Step::Start(_) | Step::Propose { .. } | Step::Copy(_) => return Ok(step),
         };
@@ -444,7 +445,7 @@ impl<D: Disk> Clearance<D> {
             }
             let response = round.answers.get(url);
             if response.is_some_and(|response| self.member_list(response).is_some()) {
-                return Ok(Step::Refuse(Refusal::Running(url.clone())));
+                return Ok(Step::Refuse(HealRejection::Running(url.clone())));
             }
         }
         if let Some(blocker) = self.check_cluster_choice(round, has_unqueried) {
@@ -457,8 +458,8 @@ impl<D: Disk> Clearance<D> {
         Ok(match current_peer {
             Some(current_peer) => self.decide_with_peer(&current_peer, round)?,
             None if self.is_empty_without_journal() => self.first_start_without_quorum(round)?,
-            None if !self.knows_others() => Step::Refuse(Refusal::Alone),
-            None => Step::Wait(Obstacle::NoQuorum),
+            None if !self.knows_others() => Step::Refuse(HealRejection::Alone),
+            None => Step::Wait(Blocker::NoQuorum),
         })
     }
 
@@ -516,7 +517,7 @@ impl<D: Disk> Clearance<D> {
         let cluster = current_peer.cluster;
         let listed_member = cluster.members().find(|member| self.is_local(member));
         if listed_member.is_none() && cluster.is_barred(&self.config.peer_urls) {
-            return Ok(Step::Refuse(Refusal::Barred));
+            return Ok(Step::Refuse(HealRejection::Barred));
         }
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
         let reservation = self.reservation(round);
@@ -529,24 +530,24 @@ impl<D: Disk> Clearance<D> {
                 return Ok(Step::Start(Start::First(member.id)));
             }
             if member.is_started() && member.name != self.config.name {
-                return Ok(Step::Refuse(Refusal::OtherName(member.name.clone())));
+                return Ok(Step::Refuse(HealRejection::OtherName(member.name.clone())));
             }
         }
         if has_no_slot && !was_unlisted {
             // The next round queries the peers for their reservations.
-            return Ok(Step::Wait(Obstacle::Unlisted));
+            return Ok(Step::Wait(Blocker::Unlisted));
         }
         if has_no_slot && !self.may_join() {
-            return Ok(Step::Refuse(Refusal::NotListed));
+            return Ok(Step::Refuse(HealRejection::NotListed));
         }
         if !self.has_quorum(cluster, round, |_, _| true) {
-            return Ok(Step::Wait(Obstacle::NoQuorum));
+            return Ok(Step::Wait(Blocker::NoQuorum));
         }
         if !is_replacing && let Some(blocker) = self.check_rejoin(cluster, listed_member, round) {
             return Ok(Step::Wait(blocker));
         }
         if !self.is_data_proven_replicated {
-            return Ok(Step::Wait(Obstacle::Unproven));
+            return Ok(Step::Wait(Blocker::Unproven));
         }
 
         if let Stage::Replacing { old, new } = self.journal.stage
@@ -560,7 +561,7 @@ impl<D: Disk> Clearance<D> {
             return Ok(step);
         }
         if let Err(limit) = self.check_learner_limit(cluster, round) {
-            return Ok(Step::Wait(Obstacle::NoRoom(limit)));
+            return Ok(Step::Wait(Blocker::NoRoom(limit)));
         }
         Ok(match (self.journal.stage, listed_member) {
             (_, Some(member)) => self.propose_removal(member, current_peer, round)?,
@@ -588,14 +589,15 @@ impl<D: Disk> Clearance<D> {
         // the reservation.
         let is_dialed = self.dial_targets.values().any(|id| [old, new].contains(id));
         if !is_dialed {
-            return Ok(Step::Wait(Obstacle::NotCalled));
+            return Ok(Step::Wait(Blocker::NotCalled));
         }
         if self.journal.meta.is_provisional {
             self.files.discard_data()?;
         } else {
             self.files.quarantine_data()?;
         }
-        let source = round.witnesses.get(current_peer.url).and_then(|peer| peer.testimony.as_ref());
+        let source =
+            round.peer_responses.get(current_peer.url).and_then(|peer| peer.peer_report.as_ref());
         self.take_data_from(current_peer.cluster, new, source.map(|report| &report.history))
     }
 
@@ -622,12 +624,12 @@ impl<D: Disk> Clearance<D> {
     /// The reservation that an up-to-date peer holds for this member's successor.
     fn reservation(&self, round: &Round) -> Option<Reservation> {
         let urls = self.local_urls();
-        let mut current_peers = round.witnesses.iter().filter(|(url, peer)| {
+        let mut current_peers = round.peer_responses.iter().filter(|(url, peer)| {
             let list = round.answers.get(*url).and_then(|response| self.member_list(response));
             peer.is_current && list.is_some()
         });
         current_peers
-            .find_map(|(_, peer)| peer.testimony.as_ref()?.history.reservations.find(&urls))
+            .find_map(|(_, peer)| peer.peer_report.as_ref()?.history.reservations.find(&urls))
     }
 
     /// The member's URLs as the cluster has last listed them, or else as the flags give them.
@@ -653,13 +655,13 @@ impl<D: Disk> Clearance<D> {
             is_dialed_by_quorum = true;
         }
         if !is_dialed_by_quorum {
-            return Ok(Step::Wait(Obstacle::NotCalled));
+            return Ok(Step::Wait(Blocker::NotCalled));
         }
         let new = successor::id_after(old);
         let stage = Stage::Replacing { old: old.id, new };
         if self.journal.stage != stage {
             if round.elapsed < self.backoff() {
-                return Ok(Step::Wait(Obstacle::Pause));
+                return Ok(Step::Wait(Blocker::Pause));
             }
             self.start_replacement(old.id, new, current_peer.cluster)?;
             self.files.save(&self.journal)?;

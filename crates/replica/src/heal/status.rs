@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Verdict;
+use super::HashCheckResult;
 
 /// The state of a member's self-healing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,9 +13,9 @@ pub struct Status {
     /// Whether the member only reports what it would do.
     pub is_dry_run: bool,
     /// The last hash check of this process.
-    pub last_audit: Option<LastAudit>,
+    pub last_audit: Option<LastHashCheck>,
     /// The number of hash checks of this process, by result.
-    pub audits: BTreeMap<Verdict, u64>,
+    pub audits: BTreeMap<HashCheckResult, u64>,
     /// What is wrong and what the operator should do, if the member cannot recover by itself.
     pub alarm: Option<String>,
     /// The number of replacements that this data directory has seen.
@@ -26,13 +26,13 @@ pub struct Status {
 
 /// The result of a hash check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LastAudit {
+pub struct LastHashCheck {
     /// When it ended, as the time since the Unix epoch.
     pub time: Duration,
     /// The revision that was compared.
     pub revision: i64,
     /// What it has found.
-    pub verdict: Verdict,
+    pub verdict: HashCheckResult,
 }
 
 /// The repairs that a data directory has seen.

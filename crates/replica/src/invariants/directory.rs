@@ -14,7 +14,7 @@ use wal::{Replay, SnapshotRecord};
 
 use super::entries::EntryChecker;
 use super::records::has_only_learners;
-use super::{Finding, check_rows};
+use super::{Finding, check_records};
 use crate::pairing::{Database, StaleDatabase};
 
 /// The first release that needs no `.snap` file.
@@ -34,7 +34,7 @@ pub struct Directory<'a, D> {
 }
 
 /// Checks that etcd can start on a directory whose database is `file`. For the records of `file`,
-/// see [`check_rows`].
+/// see [`check_records`].
 ///
 /// The normal effects of a crash are not reported: a torn write at the end of the WAL, a commit
 /// index behind the database, or a received database that is not installed yet.
@@ -67,7 +67,7 @@ impl<D: Disk> Directory<'_, D> {
             return Err(Finding::Foreign(mismatch));
         }
 
-        // Records that cannot be read are reported by `check_rows`.
+        // Records that cannot be read are reported by `check_records`.
         let reader = backend::Reader::of_file(file);
         let (Ok(version), Ok(is_old_storage), Ok((members, mut known_ids))) = (
             cluster::load_version(&reader),
@@ -136,7 +136,7 @@ impl<D: Disk> Directory<'_, D> {
         if ConsistentIndex::of_file(&received).map_err(unreadable)?.index < snapshot {
             return Err(behind);
         }
-        findings.extend(check_rows(&received).into_iter().map(in_received));
+        findings.extend(check_records(&received).into_iter().map(in_received));
         Ok(received)
     }
 
@@ -164,7 +164,7 @@ impl<D: Disk> Directory<'_, D> {
     }
 }
 
-/// Records that cannot be read are reported by [`check_rows`].
+/// Records that cannot be read are reported by [`check_records`].
 fn describe_database(file: &ReadTx) -> Option<Database> {
     let ConsistentIndex { index, term } = ConsistentIndex::of_file(file).ok()?;
     Database::read(backend::Reader::of_file(file.clone()), EntryId { term, index }).ok()

@@ -8,7 +8,7 @@ use apply::legacy;
 use cluster::{Member, Url};
 use raft::{ConfChange, ConfChangeType, Entry, EntryType};
 
-use super::{Finding, ROW_FINDINGS_MAX};
+use super::{Finding, RECORD_FINDINGS_MAX};
 
 /// Why etcd cannot apply an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +53,7 @@ impl EntryChecker {
             };
             checked.err().map(|fault| Finding::Entry { index: entry.index, fault })
         };
-        entries.iter().filter_map(check).take(ROW_FINDINGS_MAX).collect()
+        entries.iter().filter_map(check).take(RECORD_FINDINGS_MAX).collect()
     }
 
     fn check_request(&self, data: &[u8]) -> Result<(), EntryFault> {

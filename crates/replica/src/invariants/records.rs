@@ -13,12 +13,12 @@ use raft::ConfState;
 
 use super::Finding;
 
-/// The maximum number of records that [`check_rows`] names. It counts the others.
-pub const ROW_FINDINGS_MAX: usize = 100;
+/// The maximum number of records that [`check_records`] names. It counts the others.
+pub const RECORD_FINDINGS_MAX: usize = 100;
 
 /// Why etcd cannot use a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RowFault {
+pub enum RecordFault {
     /// The key of a record in bucket `key` is malformed.
     #[error("its key is not a revision, so etcd panics when it starts or compacts")]
     Key,
@@ -43,7 +43,7 @@ pub enum RowFault {
 ///
 /// # Errors
 /// If it cannot.
-pub fn check_row(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), RowFault> {
+pub fn check_record(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), RecordFault> {
     let is_loadable = || cluster::is_loadable(bucket, key, value);
     let (is_valid, expected) = match (bucket, key) {
         (Bucket::Key, _) => return read_change(key, value).map(drop),
@@ -62,20 +62,20 @@ pub fn check_row(bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), RowFaul
         (Bucket::Members, _) => (is_loadable(), "a member with an id and valid peer URLs"),
         (Bucket::MembersRemoved, _) => (is_loadable(), "the id of a member"),
     };
-    if is_valid { Ok(()) } else { Err(RowFault::Value(expected)) }
+    if is_valid { Ok(()) } else { Err(RecordFault::Value(expected)) }
 }
 
 /// Returns the revision of a record of bucket `key`, and the key that it changes.
-fn read_change<'a>(key: &[u8], value: &'a [u8]) -> Result<(Rev, &'a [u8]), RowFault> {
-    let (rev, is_tombstone) = Rev::from_key(key).ok_or(RowFault::Key)?;
+fn read_change<'a>(key: &[u8], value: &'a [u8]) -> Result<(Rev, &'a [u8]), RecordFault> {
+    let (rev, is_tombstone) = Rev::from_key(key).ok_or(RecordFault::Key)?;
     let change = match KeyValueRef::decode(value) {
         Ok(change) if has_expected_wire_types(value) => change,
-        _ => return Err(RowFault::Value("a key with its value")),
+        _ => return Err(RecordFault::Value("a key with its value")),
     };
     // A restore with `--bump-revision` writes an empty record, at a revision that it marks as
     // compacted.
     if !is_tombstone && !value.is_empty() && change.mod_revision != rev.main {
-        return Err(RowFault::OtherRevision(change.mod_revision));
+        return Err(RecordFault::OtherRevision(change.mod_revision));
     }
     Ok((rev, change.key))
 }
@@ -97,14 +97,17 @@ fn has_expected_wire_types(value: &[u8]) -> bool {
 
 /// Checks all records in etcd's buckets.
 #[must_use]
-pub fn check_rows(file: &ReadTx) -> Vec<Finding> {
-    check_rows_from(file, &[Some(&[]); Bucket::COUNT])
+pub fn check_records(file: &ReadTx) -> Vec<Finding> {
+    check_records_from(file, &[Some(&[]); Bucket::COUNT])
 }
 
-/// Like [`check_rows`], for a caller that knows which records are new. For each of [`Bucket::ALL`],
-/// `start_keys` has the key at which to begin, or `None` to skip the bucket.
+/// Like [`check_records`], for a caller that knows which records are new. For each of
+/// [`Bucket::ALL`], `start_keys` has the key at which to begin, or `None` to skip the bucket.
 #[must_use]
-pub fn check_rows_from(file: &ReadTx, start_keys: &[Option<&[u8]>; Bucket::COUNT]) -> Vec<Finding> {
+pub fn check_records_from(
+    file: &ReadTx,
+    start_keys: &[Option<&[u8]>; Bucket::COUNT],
+) -> Vec<Finding> {
     let is_old = LoggedMembers::count_in(&backend::Reader::of_file(file.clone()));
     let is_upgraded = is_old.is_ok_and(|is_old| !is_old);
     let mut scan = RecordScan { is_upgraded, findings: Vec::new(), omitted_findings: 0 };
@@ -172,20 +175,20 @@ impl RecordScan {
         let mut item = cursor.seek(start)?;
         while let Some(Item { key, value, is_bucket }) = item {
             let checked = match bucket {
-                _ if is_bucket => Err(RowFault::Bucket),
+                _ if is_bucket => Err(RecordFault::Bucket),
                 // Keys are unique and ascend, so only a tombstone directly after a put can repeat a
                 // revision.
                 Bucket::Key => read_change(key, value).and_then(|change| {
                     let is_repeated = previous.replace(change) == Some(change);
-                    if is_repeated { Err(RowFault::RepeatedRevision) } else { Ok(()) }
+                    if is_repeated { Err(RecordFault::RepeatedRevision) } else { Ok(()) }
                 }),
                 Bucket::AuthUsers if self.is_upgraded && has_binary_role(value) => {
-                    Err(RowFault::RoleName)
+                    Err(RecordFault::RoleName)
                 }
-                _ => check_row(bucket, key, value),
+                _ => check_record(bucket, key, value),
             };
             if let Err(fault) = checked {
-                self.record(|| Finding::Row { bucket, key: key.to_vec(), fault });
+                self.record(|| Finding::Record { bucket, key: key.to_vec(), fault });
             }
             item = cursor.next()?;
         }
@@ -193,7 +196,7 @@ impl RecordScan {
     }
 
     fn record(&mut self, finding: impl FnOnce() -> Finding) {
-        if self.findings.len() < ROW_FINDINGS_MAX {
+        if self.findings.len() < RECORD_FINDINGS_MAX {
             self.findings.push(finding());
         } else {
             self.omitted_findings += 1;

@@ -32,7 +32,7 @@ impl Follower {
 
     fn submit(&mut self, id: u64, request: Request) {
         let deadline = self.now + TIMEOUT;
-        self.relay.add(Question { token: id, client: 0, deadline, request });
+        self.relay.add(ClientRequest { token: id, client: 0, deadline, request });
     }
 
     fn renew(&mut self, ids: Range<u64>) {
@@ -137,7 +137,7 @@ fn a_client_does_not_wait_behind_the_burst_of_another() {
     follower.renew(0..10_000);
     for token in 10_000..10_008 {
         let request = Request::Renew(token as i64);
-        follower.relay.add(Question { token, client: 1, deadline: TIMEOUT, request });
+        follower.relay.add(ClientRequest { token, client: 1, deadline: TIMEOUT, request });
     }
     let leases = follower.next_leases();
     assert!((10_000..10_008).all(|id| leases.contains(&id)), "{leases:?}");

@@ -8,7 +8,7 @@ use raft::Storage;
 
 use super::Replica;
 use crate::leases::Leases;
-use crate::message::{Effect, LeaseAnswer, LeaseQuestion};
+use crate::message::{Effect, LeaseRequest, LeaseResponse};
 
 impl Replica {
     /// When [`Replica::keep_leases`] is due without an event.
@@ -54,7 +54,7 @@ impl Replica {
             return;
         }
         let tokens = self.leases.take().into_iter().flat_map(|leases| leases.into_tokens());
-        respond(tokens.map(|token| (token, LeaseAnswer::NotPrimary)).collect(), out);
+        respond(tokens.map(|token| (token, LeaseResponse::NotPrimary)).collect(), out);
     }
 
     #[inline(never)]
@@ -97,13 +97,13 @@ impl Replica {
     pub(super) fn handle_lease_query(
         &mut self,
         token: u64,
-        request: LeaseQuestion,
+        request: LeaseRequest,
         out: &mut Vec<Effect>,
     ) {
         let response = match (&mut self.leases, request) {
             (Some(leases), request) => leases.request(token, request),
-            (None, LeaseQuestion::Sort(ids)) => Some(LeaseAnswer::Sorted(ids)),
-            (None, _) => Some(LeaseAnswer::NotPrimary),
+            (None, LeaseRequest::Sort(ids)) => Some(LeaseResponse::Sorted(ids)),
+            (None, _) => Some(LeaseResponse::NotPrimary),
         };
         respond(response.map(|response| (token, response)).into_iter().collect(), out);
     }
@@ -118,7 +118,7 @@ impl Replica {
     }
 }
 
-fn respond(responses: Vec<(u64, LeaseAnswer)>, out: &mut Vec<Effect>) {
+fn respond(responses: Vec<(u64, LeaseResponse)>, out: &mut Vec<Effect>) {
     if !responses.is_empty() {
         out.push(Effect::LeaseAnswers(responses));
     }

@@ -1,6 +1,6 @@
 //! The timeouts of standbys.
 
-use cluster::standby::LookoutLimits;
+use cluster::standby::DetectorLimits;
 
 use crate::TimeLimits;
 
@@ -8,11 +8,11 @@ impl TimeLimits {
     /// The timeouts of failover detection. A standby considers its leader lost after the longest
     /// time that a voter would wait.
     #[must_use]
-    pub fn lookout(self) -> LookoutLimits {
-        LookoutLimits {
+    pub fn failover_detector(self) -> DetectorLimits {
+        DetectorLimits {
             silence: 2 * self.round_trip(),
-            question: self.short_request(),
-            hurried_question: Self::GRACE,
+            request: self.short_request(),
+            urgent_request: Self::GRACE,
         }
     }
 }

@@ -26,7 +26,7 @@ impl<D: Disk> StandbyFiles<D> {
     ///
     /// # Errors
     /// If a failover would fail, or the disk fails.
-    pub fn check_room(&self) -> Result<(), Error> {
+    pub fn check_space(&self) -> Result<(), Error> {
         let Files { disk, member_dir, wal_dir } = &self.0;
         let snap_dir = &self.0.snap_dir();
         let db = self.0.database_path();

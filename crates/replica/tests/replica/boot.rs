@@ -11,7 +11,7 @@ use raft::{
     SnapshotMetadata,
 };
 use replica::Boot;
-use replica::boot::{self, Beginning, Files, ForceError, Loaded, Opened, Start};
+use replica::boot::{self, Files, FirstStart, ForceError, Loaded, Opened, Start};
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
@@ -231,7 +231,7 @@ fn an_interrupted_first_start_is_repeated_only_under_its_ids() {
         boot::prepare(&files(&disk), &start)?;
         let mut opened = open(&disk);
         assert!(opened.read_log()?.is_none());
-        opened.begin(Beginning::found(&cluster, local), &start).map(|loaded| loaded.member_id)
+        opened.begin(FirstStart::found(&cluster, local), &start).map(|loaded| loaded.member_id)
     };
     assert!(matches!(begin(1, Start::First(2)), Err(boot::Error::OtherId(2, 1))));
     assert!(matches!(begin(1, Start::Ordinary), Ok(1)));

@@ -12,9 +12,9 @@ use mvcc::KvHash;
 use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
 use replica::heal::{
-    Action, Answer, Applicant, Audit, Clearance, Facts, Files, History, Join, LearnerLimit, Loss,
-    Monitor, MonitorOptions, Obstacle, PeerHash, Precheck, Refusal, Round, Start, Step, Testimony,
-    Verdict, Witness,
+    Action, Answer, Blocker, Files, HashCheck, HashCheckResult, HealRejection, History, Join,
+    LearnerLimit, Loss, MemberState, Monitor, MonitorOptions, PeerHash, PeerReport, PeerResponses,
+    Precheck, Round, Start, StartupConfig, StartupRecovery, Step,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,12 +57,16 @@ fn stopped_files(loss: Option<Loss>) -> Files<MemDisk> {
     files
 }
 
-fn recovery(files: Files<MemDisk>, id: u64) -> Clearance<MemDisk> {
+fn recovery(files: Files<MemDisk>, id: u64) -> StartupRecovery<MemDisk> {
     recovery_with_limit(files, id, 1)
 }
 
-fn recovery_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> Clearance<MemDisk> {
-    let applicant = Applicant {
+fn recovery_with_limit(
+    files: Files<MemDisk>,
+    id: u64,
+    max_learners: usize,
+) -> StartupRecovery<MemDisk> {
+    let startup_config = StartupConfig {
         name: format!("m{id}"),
         peer_urls: vec![url(id)],
         is_founder: false,
@@ -71,12 +75,12 @@ fn recovery_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> C
         max_learners,
         patience: TIMEOUT,
     };
-    Clearance::new(files, applicant).expect("a clearance")
+    StartupRecovery::new(files, startup_config).expect("a clearance")
 }
 
 /// The second in which startup recovery starts its member, if only member 3 responds, and with this
 /// list.
-fn start_time(mut recovery: Clearance<MemDisk>, list: Option<Cluster>) -> Option<u64> {
+fn start_time(mut recovery: StartupRecovery<MemDisk>, list: Option<Cluster>) -> Option<u64> {
     (0..60).find(|second| {
         let responses = list.iter().map(|list| (url(3), Answer::Stale(list.clone()))).collect();
         let round =
@@ -100,8 +104,8 @@ fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
     assert_eq!(start_time(recovery(empty_files(), 1), Some(cluster())), None);
 }
 
-fn peer_report(is_current: bool, hash: PeerHash) -> Witness {
-    Witness { is_current, testimony: None, hashes: vec![Some(hash)] }
+fn peer_report(is_current: bool, hash: PeerHash) -> PeerResponses {
+    PeerResponses { is_current, peer_report: None, hashes: vec![Some(hash)] }
 }
 
 #[test]
@@ -133,12 +137,12 @@ fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
             round.answers.insert(url(id), Answer::Current(cluster()));
             let peer_response =
                 recovery.revision_to_compare().map(|_| (url(id), peer_report(true, hash)));
-            round.witnesses.extend(peer_response);
+            round.peer_responses.extend(peer_response);
         }
         recovery.step(&round).expect("a step")
     };
     assert!(matches!(step(PeerHash::Compacted), Step::Propose { .. }));
-    assert!(matches!(step(PeerHash::Future), Step::Wait(Obstacle::OtherHistory)));
+    assert!(matches!(step(PeerHash::Future), Step::Wait(Blocker::OtherHistory)));
 }
 
 #[test]
@@ -150,9 +154,12 @@ fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
         for hash in [PeerHash::Future, PeerHash::Compacted] {
             let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
             let peers = [2, 3].map(|id| (url(id), peer_report(true, hash))).into();
-            let step =
-                recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
-            assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
+            let step = recovery.step(&Round {
+                answers: responses,
+                peer_responses: peers,
+                ..Round::default()
+            });
+            assert!(matches!(step, Ok(Step::Wait(Blocker::OtherHistory))), "{step:?}");
         }
     }
 }
@@ -172,8 +179,8 @@ fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader(
         let responses = [2, 3].map(|id| (url(id), response(cluster()))).into();
         let peers = [2, 3].map(|id| (url(id), peer_report(is_current, other))).into();
         let step =
-            recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
-        assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
+            recovery.step(&Round { answers: responses, peer_responses: peers, ..Round::default() });
+        assert!(matches!(step, Ok(Step::Wait(Blocker::OtherHistory))), "{step:?}");
     }
 }
 
@@ -195,18 +202,20 @@ fn a_restored_backup_is_of_another_origin_although_its_log_starts_like_an_initia
     let files = stopped_files(Some(Loss::Entries));
     put_a_key(&files, EntryId { term: 1, index: 1 });
 
-    let mut initial_member = Testimony { index: 20, is_sound: true, ..Testimony::default() };
+    let mut initial_member = PeerReport { index: 20, is_sound: true, ..PeerReport::default() };
     initial_member.history.start_at(EntryId { term: 1, index: 1 }, 1);
-    let initial_member =
-        Witness { testimony: Some(initial_member), ..peer_report(true, PeerHash::Compacted) };
+    let initial_member = PeerResponses {
+        peer_report: Some(initial_member),
+        ..peer_report(true, PeerHash::Compacted)
+    };
     let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
     let peers = [2, 3].map(|id| (url(id), initial_member.clone())).into();
     let step = recovery(files, 1).step(&Round {
         answers: responses,
-        witnesses: peers,
+        peer_responses: peers,
         ..Round::default()
     });
-    assert!(matches!(step, Ok(Step::Wait(Obstacle::Restored))), "{step:?}");
+    assert!(matches!(step, Ok(Step::Wait(Blocker::Restored))), "{step:?}");
 }
 
 #[test]
@@ -228,10 +237,10 @@ fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
         };
         assert!(recovery.needs_releases(&round));
         // The flags do not name the learner.
-        assert!(matches!(recovery.step(&round), Ok(Step::Wait(Obstacle::Unasked))));
+        assert!(matches!(recovery.step(&round), Ok(Step::Wait(Blocker::Unasked))));
         match recovery.step(&round).expect("a step") {
             Step::Propose { .. } => assert_eq!(limit, None),
-            Step::Wait(Obstacle::NoRoom(found)) => assert_eq!(limit, Some(found)),
+            Step::Wait(Blocker::NoRoom(found)) => assert_eq!(limit, Some(found)),
             step => panic!("{step:?}"),
         }
     }
@@ -253,10 +262,10 @@ fn an_empty_member_copies_a_restored_one_or_says_why_it_waits() {
         assert!(matches!(step, Step::Start(Start::Successor(_))), "{step:?}");
     }
     for third in [None, Some(Answer::Stale(cluster()))] {
-        assert!(matches!(step(restored(), third, &[]), Step::Wait(Obstacle::BesideRestored)));
+        assert!(matches!(step(restored(), third, &[]), Step::Wait(Blocker::BesideRestored)));
     }
     let without_keys = Answer::Stale(list.clone());
-    assert!(matches!(step(without_keys, None, &[3]), Step::Wait(Obstacle::Unanswered)));
+    assert!(matches!(step(without_keys, None, &[3]), Step::Wait(Blocker::Unanswered)));
 }
 
 #[test]
@@ -270,17 +279,17 @@ fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
         panic!("no removal");
     };
     for (entries, returns) in [(message.entries, true), (Vec::new(), false)] {
-        let mut report = Testimony::default();
+        let mut report = PeerReport::default();
         report.history.follow(&apply::Input::Entries(entries));
         let peer_response =
-            Witness { testimony: Some(report), ..peer_report(true, PeerHash::Compacted) };
+            PeerResponses { peer_report: Some(report), ..peer_report(true, PeerHash::Compacted) };
         let rest = Cluster::from_members(7, [2, 3].map(member));
         let responses = [2, 3].map(|id| (url(id), Answer::Current(rest.clone()))).into();
         let mut round = Round { answers: responses, ..Round::default() };
         let mut second = recovery(empty_files(), 1);
-        assert!(matches!(second.step(&round), Ok(Step::Wait(Obstacle::Unlisted))));
+        assert!(matches!(second.step(&round), Ok(Step::Wait(Blocker::Unlisted))));
         assert!(second.revision_to_compare().is_some());
-        round.witnesses.insert(url(2), peer_response);
+        round.peer_responses.insert(url(2), peer_response);
         match second.step(&round).expect("a step") {
             Step::Propose { purpose, .. } => assert!(returns && purpose.starts_with("add")),
             step => assert!(!returns && matches!(step, Step::Refuse(_)), "{step:?}"),
@@ -304,7 +313,10 @@ impl RunningMember {
         Self { monitor, reader: store.reader() }
     }
 
-    fn with_facts<T>(&mut self, call: impl FnOnce(&mut Monitor<MemDisk>, Facts<'_>) -> T) -> T {
+    fn with_facts<T>(
+        &mut self,
+        call: impl FnOnce(&mut Monitor<MemDisk>, MemberState<'_>) -> T,
+    ) -> T {
         let cluster = &cluster();
         let history = &History::default();
         let reader = &self.reader;
@@ -312,7 +324,7 @@ impl RunningMember {
         let time = Duration::ZERO;
         call(
             &mut self.monitor,
-            Facts {
+            MemberState {
                 uptime,
                 time,
                 cluster,
@@ -335,22 +347,25 @@ impl RunningMember {
         // others are wrong.
         let revision = if peers == [(true, 5); 2] { 9 } else { 10 };
         let hash = |hash| KvHash { hash, compact_revision: 0, revision };
-        let mut local = Testimony { index: 20, ..Testimony::default() };
+        let mut local = PeerReport { index: 20, ..PeerReport::default() };
         local.history.start_at(EntryId { term, index: 20 }, 9);
         let peers = peers.map(|(is_current, remote)| {
             // Only a status report can show that a member lags although it has the revision.
-            let report = (!is_current).then(|| Testimony { index: 19, ..Testimony::default() });
-            Witness { testimony: report, ..peer_report(is_current, PeerHash::Known(hash(remote))) }
+            let report = (!is_current).then(|| PeerReport { index: 19, ..PeerReport::default() });
+            PeerResponses {
+                peer_report: report,
+                ..peer_report(is_current, PeerHash::Known(hash(remote)))
+            }
         });
         let peers = (2..).zip(peers).collect();
-        let hash_check = Audit {
+        let hash_check = HashCheck {
             is_current: true,
             own: local,
             damage: None,
             hashes: vec![hash(5)],
-            witnesses: peers,
+            peer_responses: peers,
         };
-        let actions = self.with_facts(|monitor, facts| monitor.on_audit(facts, hash_check));
+        let actions = self.with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check));
         actions.expect("a journal").iter().any(|action| matches!(action, Action::Stop(..)))
     }
 }
@@ -358,21 +373,26 @@ impl RunningMember {
 #[test]
 fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
     let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-    for (local, is_other_healthy, expected_result) in
-        [(6, true, Verdict::Damaged), (5, false, Verdict::Unknown), (5, true, Verdict::Disputed)]
-    {
+    for (local, is_other_healthy, expected_result) in [
+        (6, true, HashCheckResult::Damaged),
+        (5, false, HashCheckResult::Unknown),
+        (5, true, HashCheckResult::Disputed),
+    ] {
         let mut running = RunningMember::new(stopped_files(None));
         running.hash_check(2, [(true, 5), (true, 5)]);
-        let report = Testimony { is_sound: is_other_healthy, ..Testimony::default() };
-        let other =
-            Witness { testimony: Some(report), ..peer_report(true, PeerHash::Known(hash(7))) };
+        let report = PeerReport { is_sound: is_other_healthy, ..PeerReport::default() };
+        let other = PeerResponses {
+            peer_report: Some(report),
+            ..peer_report(true, PeerHash::Known(hash(7)))
+        };
         let hashes = vec![hash(local)];
         let peers = [(2, other)].into();
-        let hash_check = Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
+        let hash_check =
+            HashCheck { is_current: true, hashes, peer_responses: peers, ..HashCheck::default() };
         running
-            .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check))
+            .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
             .expect("a journal");
-        assert_eq!(running.monitor.verdict(), Some(expected_result));
+        assert_eq!(running.monitor.last_result(), Some(expected_result));
     }
 }
 
@@ -389,16 +409,16 @@ fn a_result_is_on_the_disk_before_the_member_acts_on_it() {
 
 #[test]
 fn a_corrupted_member_does_not_return_to_a_majority_that_lacks_its_data() {
-    let mut recovery = recovery(stopped_files(Some(Loss::Damage)), 1);
+    let mut recovery = recovery(stopped_files(Some(Loss::Corruption)), 1);
     let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
     let peers = [2, 3].map(|id| (url(id), peer_report(true, PeerHash::Future))).into();
     let step = recovery.step(&Round {
         elapsed: 9 * TIMEOUT,
         answers: responses,
-        witnesses: peers,
+        peer_responses: peers,
         ..Round::default()
     });
-    assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
+    assert!(matches!(step, Ok(Step::Wait(Blocker::OtherHistory))), "{step:?}");
 }
 
 #[test]
@@ -416,35 +436,40 @@ fn a_corrupted_voter_does_not_prove_that_the_healthy_ones_have_all_data() {
     let mut five = Cluster::from_members(7, (1..=5).map(member));
     five.set_ids(1, 7);
     let hash = |hash| KvHash { hash, compact_revision: 0, revision: 10 };
-    let mut local = Testimony { index: 22, ..Testimony::default() };
+    let mut local = PeerReport { index: 22, ..PeerReport::default() };
     local.history.start_at(EntryId { term: 2, index: 20 }, 9);
     let election = Entry { term: 3, index: 21, ..Entry::default() };
     let write = Entry { term: 3, index: 22, data: "a write".into(), ..Entry::default() };
     local.history.follow(&apply::Input::Entries(vec![election, write]));
     let etcd = peer_report(true, PeerHash::Known(hash(6)));
-    let quorate = |is_sound| Witness {
-        testimony: Some(Testimony { is_sound, ..local.clone() }),
+    let quorate = |is_sound| PeerResponses {
+        peer_report: Some(PeerReport { is_sound, ..local.clone() }),
         ..etcd.clone()
     };
     for (last, expected_result, blocker) in [
-        (quorate(false), Verdict::Outvoted, Obstacle::Needed),
-        (etcd.clone(), Verdict::Diverged, Obstacle::Unproven),
+        (quorate(false), HashCheckResult::Outvoted, Blocker::Needed),
+        (etcd.clone(), HashCheckResult::Diverged, Blocker::Unproven),
     ] {
         let mut running = RunningMember::new(stopped_files(None));
         running.hash_check(2, [(true, 5), (true, 5)]);
         let peers = (2..).zip([quorate(true), quorate(true), quorate(false), last]).collect();
         let hashes = vec![hash(5)];
-        let hash_check =
-            Audit { is_current: true, own: local.clone(), damage: None, hashes, witnesses: peers };
+        let hash_check = HashCheck {
+            is_current: true,
+            own: local.clone(),
+            damage: None,
+            hashes,
+            peer_responses: peers,
+        };
         for _ in 0..2 {
             let actions = running.with_facts(|monitor, facts| {
-                monitor.on_audit(Facts { cluster: &five, ..facts }, hash_check.clone())
+                monitor.on_hash_check(MemberState { cluster: &five, ..facts }, hash_check.clone())
             });
             assert!(
                 !actions.expect("a journal").iter().any(|item| matches!(item, Action::Stop(..)))
             );
         }
-        assert_eq!(running.monitor.verdict(), Some(expected_result));
+        assert_eq!(running.monitor.last_result(), Some(expected_result));
         let status = running.monitor.status();
         assert!(status.alarm.as_ref().is_some_and(|item| item.ends_with(&blocker.to_string())));
     }
@@ -455,7 +480,7 @@ fn a_peer_that_lags_once_does_not_end_the_healing() {
     let mut running = RunningMember::new(stopped_files(None));
     running.hash_check(2, [(true, 5), (true, 5)]);
     assert!(!running.hash_check(2, [(true, 6), (false, 6)]));
-    assert_eq!(running.monitor.verdict(), Some(Verdict::Diverged));
+    assert_eq!(running.monitor.last_result(), Some(HashCheckResult::Diverged));
     assert!((0..2).any(|_| running.hash_check(2, [(true, 6), (true, 6)])));
 }
 
@@ -467,7 +492,7 @@ fn join(
     token: Option<&str>,
     list: &Cluster,
 ) -> Step {
-    let applicant = Applicant {
+    let startup_config = StartupConfig {
         name: "m4".to_owned(),
         peer_urls: vec![url(at)],
         is_founder,
@@ -483,10 +508,10 @@ fn join(
         token: token.map(str::to_owned),
     };
     let mut recovery =
-        Clearance::new(files.clone(), applicant).expect("a clearance").with_join(join);
+        StartupRecovery::new(files.clone(), startup_config).expect("a clearance").with_join(join);
     let responses = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
     let peers = [1, 2, 3].map(|id| (url(id), peer_report(true, PeerHash::Compacted))).into();
-    let round = Round { answers: responses, witnesses: peers, ..Round::default() };
+    let round = Round { answers: responses, peer_responses: peers, ..Round::default() };
     let mut steps = (0..3).map(|_| recovery.step(&round).expect("a step"));
     steps.find(|step| !matches!(step, Step::Wait(_))).expect("a decision")
 }
@@ -521,7 +546,7 @@ fn a_learner_that_never_responds_is_an_alarm_until_it_is_gone() {
     let mut alarm = |seconds, cluster: &Cluster| {
         running.with_facts(|monitor, facts| {
             monitor
-                .poll(Facts { uptime: Duration::from_secs(seconds), cluster, ..facts })
+                .poll(MemberState { uptime: Duration::from_secs(seconds), cluster, ..facts })
                 .expect("a poll");
             monitor.status().alarm
         })
@@ -552,7 +577,7 @@ fn a_member_stays_out_of_a_cluster_with_another_token() {
     ] {
         let step = join(&empty_files(), 4, is_founder, token, list);
         assert_eq!(matches!(step, Step::Propose { .. }), joins, "{token:?} {step:?}");
-        assert_eq!(matches!(step, Step::Refuse(Refusal::OtherToken(_))), !joins);
+        assert_eq!(matches!(step, Step::Refuse(HealRejection::OtherToken(_))), !joins);
     }
 }
 
@@ -563,14 +588,14 @@ fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_i
         let mut running = RunningMember::new(stopped_files(None));
         let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
         let peers = [(2, peer_report(false, PeerHash::Known(hash(remote))))].into();
-        let hash_check = Audit {
+        let hash_check = HashCheck {
             damage: corruption,
             hashes: vec![hash(5)],
-            witnesses: peers,
-            ..Audit::default()
+            peer_responses: peers,
+            ..HashCheck::default()
         };
         let mut actions = running
-            .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check.clone()))
+            .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check.clone()))
             .expect("a journal");
         for to in [2, 3] {
             running.monitor.hold_snapshot(raft::Message { to, ..raft::Message::default() });
@@ -578,7 +603,7 @@ fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_i
         actions.extend(running.with_facts(Monitor::poll).expect("a poll"));
         actions.extend(
             running
-                .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check))
+                .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
                 .expect("a journal"),
         );
         assert!(!actions.iter().any(|action| matches!(action, Action::SendSnapshot(_))));
@@ -597,9 +622,14 @@ fn a_snapshot_waits_for_some_more_hash_checks_if_a_voter_is_there_to_compare() {
             running.monitor.hold_snapshot(raft::Message { to: 3, ..raft::Message::default() });
             let peers = [(2, peer_report(is_third_current, PeerHash::Compacted))].into();
             let hashes = vec![KvHash { hash: 5, compact_revision: 0, revision: 9 }];
-            let hash_check =
-                Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
-            let actions = running.with_facts(|monitor, facts| monitor.on_audit(facts, hash_check));
+            let hash_check = HashCheck {
+                is_current: true,
+                hashes,
+                peer_responses: peers,
+                ..HashCheck::default()
+            };
+            let actions =
+                running.with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check));
             actions
                 .expect("a journal")
                 .iter()

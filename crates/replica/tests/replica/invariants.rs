@@ -16,7 +16,7 @@ use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
 use replica::invariants::{
-    Directory, NewerVersion, ROW_FINDINGS_MAX, check_directory, check_row, check_rows,
+    Directory, NewerVersion, RECORD_FINDINGS_MAX, check_directory, check_record, check_records,
 };
 use wal::snap::{Snapshotter, db_name};
 use wal::{SnapshotRecord, Wal};
@@ -178,7 +178,7 @@ fn write_records(disk: &MemDisk, name: &str, records: &Records) {
 fn findings(disk: &MemDisk) -> Vec<String> {
     let file = bolt::open_read_only(disk, &in_snap_dir("db")).expect("a database");
     let directory = Directory { disk, snap_dir: Path::new(SNAP_DIR), wal_dir: Path::new(WAL_DIR) };
-    let findings = check_rows(&file).into_iter().chain(check_directory(&directory, &file));
+    let findings = check_records(&file).into_iter().chain(check_directory(&directory, &file));
     findings.map(|finding| finding.to_string()).collect()
 }
 
@@ -224,7 +224,7 @@ fn each_record_that_etcd_cannot_load_is_named() {
         (Bucket::AuthRoles, b"admin", b"\x12\x01\x08", "not a role"),
     ];
     for &(bucket, key, value, expected) in records {
-        let fault = check_row(bucket, key, value).expect_err(expected);
+        let fault = check_record(bucket, key, value).expect_err(expected);
         assert!(fault.to_string().contains(expected), "{expected}: {fault}");
         let name = format!(
             "\"{}\" of bucket {}: {fault}",
@@ -391,18 +391,18 @@ fn a_record_in_place_of_a_bucket_is_reported() {
     let page = bytes.chunks(4096).position(is_list).expect("the list of buckets");
     file.write_all_at(&[0], page as u64 * 4096 + 16).expect("written");
     let file = bolt::open_read_only(&disk, &in_snap_dir("db")).expect("a database");
-    let found: Vec<_> = check_rows(&file).iter().map(ToString::to_string).collect();
+    let found: Vec<_> = check_records(&file).iter().map(ToString::to_string).collect();
     assert_only(&found, "\"cluster\" in the list of buckets is not a bucket");
 }
 
 #[test]
 fn many_wrong_records_are_counted() {
     let found = findings_after(|files| {
-        (0..ROW_FINDINGS_MAX + 7)
+        (0..RECORD_FINDINGS_MAX + 7)
             .for_each(|number| files.put(Bucket::Lease, number.to_be_bytes(), "\x08"));
     });
-    assert_eq!(found.len(), ROW_FINDINGS_MAX + 1);
-    assert_eq!(found[ROW_FINDINGS_MAX], "7 more rows cannot be loaded");
+    assert_eq!(found.len(), RECORD_FINDINGS_MAX + 1);
+    assert_eq!(found[RECORD_FINDINGS_MAX], "7 more rows cannot be loaded");
 }
 
 impl Files {

@@ -1,11 +1,11 @@
 //! Tests of the replica: its start, its healing, its checks, and members that exchange messages.
 
+mod ballast;
 mod boot;
 mod heal;
 mod invariants;
 mod members;
 mod pairing;
 mod replay;
-mod reserve;
 mod scripts;
 mod standby;

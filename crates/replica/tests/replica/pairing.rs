@@ -100,7 +100,7 @@ impl History {
         let pages = bolt::Options { page_size: 1024, map_bytes: 0, alloc_bytes: 0, no_sync: false };
         bolt::Db::open(disk.clone(), &files(&disk).database_path(), pages).expect("a file");
         let Opened { mut backend, mut committer, .. } = open(&disk).expect("a database");
-        committer.seal(&mut backend, |_| ()).expect("checksums");
+        committer.add_checksums(&mut backend, |_| ()).expect("checksums");
         cluster::save_storage_version(Some(Version::STORAGE_MAX), &mut backend);
         let now = Duration::ZERO;
         let cluster = Cluster::from_members(9, []);

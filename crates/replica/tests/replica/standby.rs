@@ -98,7 +98,7 @@ fn each_disk_is_checked_and_keeps_no_trace_of_that() {
         let before = names();
         let disk = Mounted { disk: memory.clone(), point, free_bytes: free * MB, is_writable };
         let files = Files { disk, member_dir: "/data/member".into(), wal_dir: wal_dir.into() };
-        let found = StandbyFiles(files).check_room().err().map(|error| error.to_string());
+        let found = StandbyFiles(files).check_space().err().map(|error| error.to_string());
         assert_eq!(found.is_some(), rejection.is_some(), "{point}, {free} MB: {found:?}");
         assert!(found.unwrap_or_default().contains(rejection.unwrap_or_default()), "{rejection:?}");
         assert_eq!(names(), before);

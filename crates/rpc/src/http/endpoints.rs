@@ -24,7 +24,7 @@ use std::sync::mpsc::SyncSender;
 
 use api::page::ClientPage;
 use bytes::Bytes;
-use cluster::standby::{Need, Passage};
+use cluster::standby::{FilterDecision, Requirement};
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use http::{Method, Request, Response, StatusCode, Version};
 use hyper::ext::ReasonPhrase;
@@ -288,13 +288,15 @@ impl Shared {
         build_response(StatusCode::OK, JSON, text)
     }
 
-    /// Waits until the member's [gate](cluster::standby::Gate) admits the request, or says why it
-    /// does not.
-    async fn check_gate(&self, requirement: Need) -> Result<(), String> {
+    /// Waits until the member's [request filter](cluster::standby::RequestFilter) admits the
+    /// request, or says why it does not.
+    async fn check_gate(&self, requirement: Requirement) -> Result<(), String> {
         match self.state.gate().judge(requirement) {
-            Passage::Now => Ok(()),
-            Passage::AfterRead => self.linearizable_read().await.map_err(|error| error.to_string()),
-            Passage::Denied(denial) => Err(denial.to_string()),
+            FilterDecision::Now => Ok(()),
+            FilterDecision::AfterRead => {
+                self.linearizable_read().await.map_err(|error| error.to_string())
+            }
+            FilterDecision::Denied(denial) => Err(denial.to_string()),
         }
     }
 
@@ -310,15 +312,15 @@ impl Shared {
 
 /// What an endpoint needs of a standby. `/health` passes the gate itself, since its failures have a
 /// format of their own.
-fn requirement_of(endpoint: ClientPage, method: &Method) -> Need {
+fn requirement_of(endpoint: ClientPage, method: &Method) -> Requirement {
     match endpoint {
-        ClientPage::Busy => Need::LocalData,
-        ClientPage::Settings if method == Method::POST => Need::LocalData,
+        ClientPage::Busy => Requirement::LocalData,
+        ClientPage::Settings if method == Method::POST => Requirement::LocalData,
         ClientPage::Ready
         | ClientPage::ReadyDataCorruption
         | ClientPage::ReadySerializableRead
         | ClientPage::ReadyLinearizableRead
-        | ClientPage::ReadyNonLearner => Need::Service,
+        | ClientPage::ReadyNonLearner => Requirement::Service,
         ClientPage::Settings
         | ClientPage::SelfHeal
         | ClientPage::Standby
@@ -327,7 +329,7 @@ fn requirement_of(endpoint: ClientPage, method: &Method) -> Need {
         | ClientPage::Vars
         | ClientPage::Health
         | ClientPage::Live
-        | ClientPage::LiveSerializableRead => Need::Nothing,
+        | ClientPage::LiveSerializableRead => Requirement::Nothing,
     }
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::shared_task::{SharedTask, Visit};
+use super::shared_task::{InlinePoll, SharedTask};
 use super::sync::Mutex;
 
 /// A message to a reactor.
@@ -38,8 +38,8 @@ pub enum ReactorMessage {
     Restored(mvcc::Reader),
     /// The member's settings have changed: calls get these limits from now on.
     Limits(Arc<crate::Limits>),
-    /// The leader's response to an [`crate::AskLeader`] of this reactor, or why the leader gave no
-    /// response.
+    /// The leader's response to an [`crate::ForwardedRequest`] of this reactor, or why the leader
+    /// gave no response.
     Leader {
         /// The token in the request.
         token: u64,
@@ -128,8 +128,8 @@ impl Inbox {
     /// Acquires the reactor if it is idle. The caller's thread then handles the messages that it
     /// pushes inline, when it drops the guard.
     #[must_use]
-    pub fn visit(&self) -> Option<Visit> {
-        self.reactor.visit()
+    pub fn try_inline(&self) -> Option<InlinePoll> {
+        self.reactor.try_inline()
     }
 
     /// Wakes the reactor's event loop.

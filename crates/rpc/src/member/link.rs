@@ -24,7 +24,7 @@ pub struct Link {
     pub watch: SyncSender<WatchInput>,
     /// To the task that forwards requests to the leader, which may be this member. If this queue is
     /// full, requests are rejected with "too many requests".
-    pub leader: tokio::sync::mpsc::Sender<AskLeader>,
+    pub leader: tokio::sync::mpsc::Sender<ForwardedRequest>,
     /// Reads the key space with everything that was applied.
     pub reader: mvcc::Reader,
     /// Reads the leases and their keys.
@@ -76,7 +76,7 @@ pub enum WatchInput {
 
 /// A request for the leader. The response always comes back as [`crate::ReactorMessage::Leader`].
 #[derive(Debug)]
-pub struct AskLeader {
+pub struct ForwardedRequest {
     /// Identifies the request; a [`crate::Token`], which names the reactor.
     pub token: u64,
     /// Identifies the client's connection, for fair queueing.
@@ -112,7 +112,7 @@ pub enum LeaderAnswer {
     Renewed(Option<i64>),
     /// The lease's TTL; `None` if the lease does not exist.
     LeaseTtl(Option<apply::LeaseTtl>),
-    /// The leases of a [`replica::LeaseQuestion::Sort`], the next to expire first.
+    /// The leases of a [`replica::LeaseRequest::Sort`], the next to expire first.
     Leases(Vec<i64>),
     /// The members after the promotion.
     Members(Vec<cluster::Member>),

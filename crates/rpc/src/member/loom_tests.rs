@@ -42,7 +42,7 @@ fn start(
     thread::spawn(move || {
         let home = thread::current().id();
         block_on(inbox.reactor.clone().run(poll_fn(move |cx| {
-            assert_eq!(inbox.reactor.is_visited(), thread::current().id() != home);
+            assert_eq!(inbox.reactor.is_inline(), thread::current().id() != home);
             let mut messages = Vec::new();
             inbox.take(&mut messages, cx.waker());
             iteration(messages.len(), cx)
@@ -63,7 +63,7 @@ fn push(inbox: &Inbox) {
 }
 
 fn push_inline(inbox: &Inbox) {
-    let _visit = inbox.visit();
+    let _visit = inbox.try_inline();
     push(inbox);
 }
 
@@ -90,7 +90,7 @@ fn no_message_is_lost_during_an_inline_poll() {
 
 #[test]
 fn no_message_is_lost_during_an_inline_guard_without_messages() {
-    check_pair(1, |inbox| drop(inbox.visit()), push);
+    check_pair(1, |inbox| drop(inbox.try_inline()), push);
 }
 
 /// Consensus does this to end an event loop iteration, and a reactor if a connection has more to
@@ -118,7 +118,7 @@ fn a_task_that_wakes_itself_is_polled_again() {
 #[test]
 fn a_wake_up_without_a_message_is_not_lost() {
     let wake_inline = |inbox: &Inbox| {
-        let _visit = inbox.visit();
+        let _visit = inbox.try_inline();
         inbox.reactor.wake();
     };
     for wake in [wake_inline, Inbox::wake] {

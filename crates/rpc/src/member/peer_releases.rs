@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cluster::releases::{Condition, Verdict};
+use cluster::releases::{Compatibility, Condition};
 use cluster::{PeerRelease, Version};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -33,7 +33,7 @@ impl PeerReleases {
     /// meet `condition`.
     pub(crate) fn first_peer_affected_by(&self, condition: Condition) -> Option<(u64, Version)> {
         self.releases.read().iter().find_map(|(id, release)| match *release {
-            PeerRelease::Other(version) if Verdict::depends_on(version, condition) => {
+            PeerRelease::Other(version) if Compatibility::depends_on(version, condition) => {
                 Some((*id, version))
             }
             _ => None,

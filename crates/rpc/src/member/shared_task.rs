@@ -2,8 +2,8 @@
 //! thread costs more than a short poll.
 //!
 //! The task has a home thread, which polls it after an ordinary wake-up. While the task is idle,
-//! another thread may run it inline ([`SharedTask::visit`]): that thread acquires the task, pushes
-//! to its queue, and polls it once. No thread ever blocks on the task.
+//! another thread may run it inline ([`SharedTask::try_inline`]): that thread acquires the task,
+//! pushes to its queue, and polls it once. No thread ever blocks on the task.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -48,7 +48,7 @@ struct Task {
 /// meanwhile.
 ///
 /// The task cannot run until then, so the holder must not do anything slow.
-pub struct Visit {
+pub struct InlinePoll {
     shared: Arc<Shared>,
     task: Option<Task>,
 }
@@ -75,16 +75,16 @@ impl SharedTask {
     /// Acquires the task to run it inline. `None` if it is running or about to, in which case it
     /// sees new messages without a wake-up.
     #[must_use]
-    pub fn visit(&self) -> Option<Visit> {
+    pub fn try_inline(&self) -> Option<InlinePoll> {
         let mut state = self.0.state.lock();
         let task = if state.is_woken { None } else { state.parked_task.take() }?;
-        Some(Visit { shared: Arc::clone(&self.0), task: Some(task) })
+        Some(InlinePoll { shared: Arc::clone(&self.0), task: Some(task) })
     }
 
     /// Whether the task is currently being run inline by another thread.
     #[inline]
     #[must_use]
-    pub fn is_visited(&self) -> bool {
+    pub fn is_inline(&self) -> bool {
         self.0.is_running_inline.load(Ordering::Relaxed)
     }
 
@@ -142,7 +142,7 @@ impl Wake for Shared {
     }
 }
 
-impl Drop for Visit {
+impl Drop for InlinePoll {
     fn drop(&mut self) {
         let Some(task) = self.task.take() else { return };
         if self.shared.state.lock().is_woken {
@@ -188,8 +188,8 @@ impl fmt::Debug for SharedTask {
     }
 }
 
-impl fmt::Debug for Visit {
+impl fmt::Debug for InlinePoll {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Visit").finish_non_exhaustive()
+        f.debug_struct("InlinePoll").finish_non_exhaustive()
     }
 }

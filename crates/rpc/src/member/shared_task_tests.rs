@@ -6,7 +6,7 @@ use std::thread::{self, JoinHandle, ThreadId};
 use testkit::{PATIENCE, eventually};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-use super::shared_task::{SharedTask, Visit};
+use super::shared_task::{InlinePoll, SharedTask};
 
 /// Starts a task on a thread of its own.
 fn start(future: impl Future<Output = ()> + Send + 'static) -> (SharedTask, JoinHandle<()>) {
@@ -28,8 +28,8 @@ fn echo() -> (impl Future<Output = ()>, UnboundedSender<u32>, Receiver<(u32, Thr
     (future, queue, responses)
 }
 
-fn acquire_when_parked(task: &SharedTask) -> Visit {
-    eventually("the task to be parked", || task.visit())
+fn acquire_when_parked(task: &SharedTask) -> InlinePoll {
+    eventually("the task to be parked", || task.try_inline())
 }
 
 fn join(home: JoinHandle<()>) {
@@ -52,7 +52,7 @@ fn the_guard_holder_polls_inline_and_others_wake_the_home_thread() {
     let (future, queue, responses) = echo();
     let (task, home) = start(future);
     let inline_guard = acquire_when_parked(&task);
-    assert!(task.visit().is_none(), "one visitor at a time");
+    assert!(task.try_inline().is_none(), "one visitor at a time");
     queue.send(1).expect("the task runs");
     assert!(responses.try_recv().is_err(), "the turn comes at the end of the visit");
     drop(inline_guard);
@@ -65,7 +65,7 @@ fn the_guard_holder_polls_inline_and_others_wake_the_home_thread() {
     drop(inline_guard);
     // The home thread learns that the task has ended on another thread.
     join(home);
-    assert!(task.visit().is_none());
+    assert!(task.try_inline().is_none());
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn no_wake_up_is_lost_among_many_inline_pollers() {
     let submit = |sender: u32| {
         let (response, responses) = channel();
         for round in 0..ROUNDS {
-            let inline_guard = (round % SENDERS != sender).then(|| task.visit());
+            let inline_guard = (round % SENDERS != sender).then(|| task.try_inline());
             queue.send(response.clone()).expect("the task runs");
             drop(inline_guard);
             responses.recv_timeout(PATIENCE).expect("a response, unless a wake-up is lost");
@@ -119,13 +119,13 @@ fn no_wake_up_is_lost_among_many_inline_pollers() {
 
 #[test]
 fn a_task_ends_with_its_runtime_even_while_acquired_inline() {
-    for is_visited in [false, true] {
+    for is_inline in [false, true] {
         let (future, queue, _responses) = echo();
         let task = SharedTask::default();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         runtime.spawn(task.clone().run(future));
         runtime.block_on(tokio::task::yield_now());
-        let inline_guard = is_visited.then(|| task.visit().expect("the task waits"));
+        let inline_guard = is_inline.then(|| task.try_inline().expect("the task waits"));
         drop(runtime);
         drop(inline_guard);
         assert!(queue.is_closed());
@@ -139,7 +139,7 @@ fn a_task_knows_whether_it_is_polled_inline() {
     let this_thread = task.clone();
     let mut count = 0;
     let run = task.clone().run(poll_fn(move |_| {
-        poll_sender.send(this_thread.is_visited()).expect("the test listens");
+        poll_sender.send(this_thread.is_inline()).expect("the test listens");
         count += 1;
         if count == 3 { Poll::Ready(()) } else { Poll::Pending }
     }));

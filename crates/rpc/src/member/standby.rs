@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::{Code, Status};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Denial, Lag, Refusal, Report, Shortage};
+use cluster::standby::{Announcement, Denial, FailoverRejection, Lag, Report, Shortage};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -22,7 +22,7 @@ pub enum StandbyCall {
     /// not.
     Announce(Announcement, oneshot::Sender<Result<(), String>>),
     /// Asks the member to leave its cluster for a new one.
-    Takeover(Plan, oneshot::Sender<Result<(), Refusal>>),
+    Takeover(Plan, oneshot::Sender<Result<(), FailoverRejection>>),
 }
 
 /// The lag of a standby, which the server measures, and the queue for requests to it.
@@ -71,7 +71,7 @@ impl Standby {
         platform::uptime().saturating_sub(self.uptime_at_start)
     }
 
-    /// See [`Gate::has_started`](cluster::standby::Gate::has_started).
+    /// See [`RequestFilter::has_started`](cluster::standby::RequestFilter::has_started).
     #[must_use]
     pub fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Acquire)

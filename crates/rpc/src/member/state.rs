@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use cluster::Cluster;
-use cluster::standby::Gate;
+use cluster::standby::RequestFilter;
 use parking_lot::RwLock;
 use replica::heal;
 use tokio::sync::{Notify, watch};
@@ -165,9 +165,9 @@ impl State {
     }
 
     /// The current gate, which decides which RPCs are served.
-    pub(crate) fn gate(&self) -> Gate {
+    pub(crate) fn gate(&self) -> RequestFilter {
         let standby = self.standby();
-        Gate {
+        RequestFilter {
             lag: standby.map(|standby| *standby.lag()),
             now: standby.map(Standby::now).unwrap_or_default(),
             is_superseded: self.is_superseded(),

@@ -94,7 +94,7 @@ impl Pending {
         let reads = self.reads.batch_len();
         if proposals + reads > 0 {
             let run_inline = proposals + reads <= INLINE_REQUESTS_MAX;
-            let _inline_guard = if run_inline { link.consensus_task.visit() } else { None };
+            let _inline_guard = if run_inline { link.consensus_task.try_inline() } else { None };
             if proposals > 0 {
                 self.proposals.submit(link, now, observer, &mut self.failures);
             }

@@ -10,7 +10,7 @@ use api::wire::DecodeError;
 use api::{Error, Status};
 use bytes::Bytes;
 use http2::Account;
-use mvcc::{RangeArgs, Row, SortOrder, SortTarget};
+use mvcc::{RangeArgs, Record, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::time::Instant;
 
@@ -165,8 +165,8 @@ fn read(
                 kv_count += 1;
                 match worker {
                     Some((budget, _)) if !budget.try_reserve(kv.len()) => frame.start_message(),
-                    Some(_) if kv.is_in_file() => frame.row(KVS_FIELD, &Row::Made(&kv)),
-                    _ => frame.row(KVS_FIELD, &kv),
+                    Some(_) if kv.is_in_file() => frame.record(KVS_FIELD, &Record::Made(&kv)),
+                    _ => frame.record(KVS_FIELD, &kv),
                 }
             },
         )

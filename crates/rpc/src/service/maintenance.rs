@@ -67,7 +67,7 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
     if state.is_superseded() {
         errors.push(Denial::Superseded.to_string());
     }
-    if reactor.link.reader.has_met_damage() {
+    if reactor.link.reader.has_met_corruption() {
         errors.push(
             "a read has met damage in this member's database; see docs/tasks/checksums.md"
                 .to_owned(),

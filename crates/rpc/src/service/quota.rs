@@ -9,9 +9,9 @@ use api::Error;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::request::PutRequestRef;
-use mvcc::quota::{Claim, Place, Sharing, Verdict};
+use mvcc::quota::{QueuePosition, QuotaDecision, QuotaReservation, Sharing};
 use prost::Message as _;
-use replica::admission::Reach;
+use replica::admission::KeyScope;
 
 use super::{Next, Result, kv};
 use crate::call::CallInfo;
@@ -65,7 +65,7 @@ pub(super) fn admit_put(
         return Ok(admitted.map_continue(hold));
     }
     let admitted = admit(reactor, call, request, std::slice::from_ref(put))?;
-    Ok(admitted.map_continue(|reservation| Attachment::of_write(Reach::Keys, reservation)))
+    Ok(admitted.map_continue(|reservation| Attachment::of_write(KeyScope::Keys, reservation)))
 }
 
 /// The same for the puts of a transaction. An invalid one reserves nothing, and fails at once.
@@ -76,7 +76,7 @@ pub(super) fn admit_txn(
     request: &[u8],
     txn: &pb::TxnRequest,
     validation: &Result<()>,
-) -> Result<ControlFlow<(), Option<Claim>>> {
+) -> Result<ControlFlow<(), Option<QuotaReservation>>> {
     if !reactor.link.reader.has_quotas() || apply::is_read_only(txn) {
         return Ok(Continue(None));
     }
@@ -91,7 +91,7 @@ fn admit(
     call: &CallInfo,
     request: &[u8],
     puts: &[PutRequestRef<'_>],
-) -> Result<ControlFlow<(), Option<Claim>>> {
+) -> Result<ControlFlow<(), Option<QuotaReservation>>> {
     let ReactorState { link, pending, users, .. } = reactor;
     let member_count = link.state.cluster.read().members().len().max(1) as u64;
     let sharing =
@@ -99,8 +99,8 @@ fn admit(
     let check_write = |key: &[u8]| users.check_write(call.credentials, key);
     let position = pending.quota_queue.resumed_position.take();
     match link.reader.admit(puts, position, sharing, check_write)? {
-        Verdict::Go(reservation) => Ok(Continue(reservation)),
-        Verdict::Wait(position) => enqueue(reactor, call, request, position).map(Break),
+        QuotaDecision::Go(reservation) => Ok(Continue(reservation)),
+        QuotaDecision::Wait(position) => enqueue(reactor, call, request, position).map(Break),
     }
 }
 
@@ -110,7 +110,7 @@ fn enqueue(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
-    position: Place,
+    position: QueuePosition,
 ) -> Result<()> {
     let queued =
         reactor.pending.quota_queue.add(call, request, position, &reactor.link, reactor.now);

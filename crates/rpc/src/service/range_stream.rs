@@ -5,7 +5,7 @@ use api::error::transport;
 use api::etcdserverpb::ResponseHeader;
 use api::request::RangeRequestRef;
 use http2::Account;
-use mvcc::{RangeArgs, RangeResult, Reader, Row, SortOrder, SortTarget};
+use mvcc::{RangeArgs, RangeResult, Reader, Record, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::sync::{mpsc, oneshot};
 
@@ -320,7 +320,7 @@ impl Cursor {
         let chunk = reader
             .range_chunk_while(&self.args(), fits, |kv| {
                 // The chunk may wait for the client, so it must not refer to the database file.
-                frame.row(KVS_FIELD, &if kv.is_in_file() { Row::Made(&kv) } else { kv });
+                frame.record(KVS_FIELD, &if kv.is_in_file() { Record::Made(&kv) } else { kv });
                 kv_count += 1;
                 if kv_count % YIELD_INTERVAL_KVS == 0 {
                     yielder.yield_if_due();
@@ -329,11 +329,11 @@ impl Cursor {
             .map_err(|error| store_error(&error))?;
         match rejected_bytes {
             // On a congested connection, no part of a large stream goes ahead of small responses.
-            Some(kv_bytes) if chunk.rows == 0 || bytes + kv_bytes > self.remaining_bytes => {
+            Some(kv_bytes) if chunk.records == 0 || bytes + kv_bytes > self.remaining_bytes => {
                 return Ok(Read::TooLarge(bytes + kv_bytes));
             }
             // Records are looked up in batches, and few should be looked up in vain.
-            Some(_) => self.kvs_per_chunk = chunk.rows,
+            Some(_) => self.kvs_per_chunk = chunk.records,
             None if bytes <= bytes_max / 2 => self.kvs_per_chunk *= 2,
             None => {}
         }
@@ -342,8 +342,8 @@ impl Cursor {
         if self.revision <= 0 {
             self.revision = revision;
         }
-        self.count += chunk.rows;
-        self.remaining_kvs -= chunk.rows.min(self.remaining_kvs);
+        self.count += chunk.records;
+        self.remaining_kvs -= chunk.records.min(self.remaining_kvs);
         let more = chunk.next.is_some();
         self.key = chunk.next.unwrap_or_default();
         if more && self.remaining_kvs > 0 {

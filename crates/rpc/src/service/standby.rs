@@ -1,11 +1,11 @@
-//! Asks the [gate](cluster::standby::Gate) whether a member that has `--standby` or is fenced
-//! serves a call.
+//! Asks the [request filter](cluster::standby::RequestFilter) whether a member that has `--standby`
+//! or is fenced serves a call.
 
 use api::request::RangeRequestRef;
 use api::service::Rpc;
 use api::txn::decode_txn_request;
 use bytes::Bytes;
-use cluster::standby::{Need, Passage};
+use cluster::standby::{FilterDecision, Requirement};
 
 use super::Result;
 use crate::member::standby::denied;
@@ -22,7 +22,7 @@ pub(super) fn must_catch_up(reactor: &ReactorState, rpc: Rpc, request: &[u8]) ->
 
 fn check_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
     let gate = reactor.link.state.gate();
-    let evaluate = |is_serializable| gate.judge(Need::of(rpc, is_serializable));
+    let evaluate = |is_serializable| gate.judge(Requirement::of(rpc, is_serializable));
     // The result rarely depends on whether the request is serializable, so it usually need not be
     // decoded twice.
     let decision = match evaluate(false) {
@@ -30,9 +30,9 @@ fn check_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> 
         _ => evaluate(is_serializable(reactor, rpc, request)),
     };
     match decision {
-        Passage::Now => Ok(false),
-        Passage::AfterRead => Ok(true),
-        Passage::Denied(denial) => Err(denied(denial)),
+        FilterDecision::Now => Ok(false),
+        FilterDecision::AfterRead => Ok(true),
+        FilterDecision::Denied(denial) => Err(denied(denial)),
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
-use apply::precautions::{self, Draft};
+use apply::compatibility::{self, Draft};
 
 use super::{Next, Result};
 use crate::LeaderRequest;
@@ -27,7 +27,7 @@ pub(super) fn propose_with(
 ) -> Result<Next> {
     let auto_free_enabled = || !reactor.link.limits.extra.auto_free_retention().is_zero();
     if reactor.has_alarm
-        && (precautions::is_due_under_alarm(op, reactor.link.state.cluster().version())
+        && (compatibility::is_due_under_alarm(op, reactor.link.state.cluster().version())
             || (auto_free_enabled() && apply::is_refused_early(op)))
     {
         return prepare(reactor, call, op, attachment);
@@ -40,7 +40,7 @@ pub(super) fn propose_with(
     propose_as(reactor, call, &user, op, attachment)
 }
 
-/// As [`propose_with`], for a change that needs compatibility checks ([`precautions`]) first.
+/// As [`propose_with`], for a change that needs compatibility checks ([`compatibility`]) first.
 #[cold]
 pub(super) fn prepare(
     reactor: &mut ReactorState,

@@ -11,13 +11,13 @@ use api::request::{PutRequestRef, RangeRequestRef};
 use api::txn::decode_txn_request;
 use api::wire::DecodeError;
 use api::{Error, error::transport};
-use apply::{OpOutcome, TxnOutcome, precautions, txn_response};
+use apply::{OpOutcome, TxnOutcome, compatibility, txn_response};
 use bytes::Bytes;
 use cluster::releases::Condition;
 use pb::request_op::Request;
 use platform::Yielder;
 use prost::Message as _;
-use replica::admission::Reach;
+use replica::admission::KeyScope;
 use tokio::time::Instant;
 
 use super::{Next, Result, kv, quota, reject_learner, submit, unary_too_large};
@@ -49,7 +49,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
             let is_short = || apply::is_short(&reactor.link.reader, &txn);
             reactor.pending.proposals.range_scope(call, is_short)
         } else {
-            Reach::Keys
+            KeyScope::Keys
         };
         let attachment = Attachment::of_write(key_scope, reservation);
         if needs_compatibility_checks(reactor, call, &txn) {
@@ -78,7 +78,9 @@ pub(super) fn needs_compatibility_checks(
 ) -> bool {
     let is_restricted = reactor.users.is_restricted(call.credentials);
     let version = || reactor.link.state.cluster().version();
-    precautions::is_due_for_txn(txn, is_restricted, version, || may_have_etcd_3_7_0_member(reactor))
+    compatibility::is_due_for_txn(txn, is_restricted, version, || {
+        may_have_etcd_3_7_0_member(reactor)
+    })
 }
 
 /// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. An offline member may rejoin

@@ -261,16 +261,16 @@ mod tests {
             // The second key-value pair is within the limit, but not with its tag, its length and
             // the header.
             for (spare, is_large) in [(100, false), (0, true)] {
-                let row = vec![0; Account::SMALL_BYTES_MAX - spare];
+                let record = vec![0; Account::SMALL_BYTES_MAX - spare];
                 let (_flag, job) = Job::new(
                     to_reactor.clone(),
                     call(1),
                     Bytes::new(),
                     None,
                     move |frame, budget| {
-                        assert!(budget.try_reserve(row.len()));
+                        assert!(budget.try_reserve(record.len()));
                         frame.start_message();
-                        frame.row(2, &mvcc::Row::Made(&row));
+                        frame.record(2, &mvcc::Record::Made(&record));
                         let header = api::etcdserverpb::ResponseHeader::default();
                         frame.finish(&header).expect("a small message");
                         Ok(())

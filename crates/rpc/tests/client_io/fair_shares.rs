@@ -240,9 +240,9 @@ async fn a_client_that_does_not_read_keeps_no_pages_of_the_file() {
     const KEY_COUNT: i64 = 16;
     let member = Member::with_limits(limits());
     let client = Client::connect(member.address).await;
-    for row in 0..KEY_COUNT {
+    for record in 0..KEY_COUNT {
         let value = vec![b'x'; 1 << 20].into();
-        let put = pb::PutRequest { key: format!("k{row}").into(), value, ..Default::default() };
+        let put = pb::PutRequest { key: format!("k{record}").into(), value, ..Default::default() };
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
     // The compaction waits until the key-value pairs are in the file.
@@ -280,9 +280,9 @@ async fn long_lists_are_read_only_as_fast_as_their_client_takes_them() {
     let member = Member::with_limits(limits());
     let lister = Client::connect(member.address).await;
     let writer = Client::connect(member.address).await;
-    for row in 0..200 {
+    for record in 0..200 {
         let value = vec![b'x'; 20_000].into();
-        let put = pb::PutRequest { key: format!("l{row}").into(), value, ..Default::default() };
+        let put = pb::PutRequest { key: format!("l{record}").into(), value, ..Default::default() };
         assert_eq!(writer.call(PUT, &put).await.code, 0);
     }
     let list = pb::RangeRequest { key: "l".into(), range_end: "m".into(), ..get() };

@@ -62,11 +62,11 @@ fn a_long_list_comes_in_chunks_and_is_complete() {
     assert!(chunks.len() > 2, "{} chunks", chunks.len());
     let list: serde_json::Value = serde_json::from_str(&chunks.concat()).expect("JSON");
     assert_eq!(list["count"], KEYS.to_string());
-    let rows = list["kvs"].as_array().expect("rows");
-    assert_eq!(rows.len(), KEYS);
-    for (number, row) in rows.iter().enumerate() {
-        assert_eq!(row["key"], format!("a{number:03}"));
-        assert_eq!(row["value"], value(number));
+    let records = list["kvs"].as_array().expect("rows");
+    assert_eq!(records.len(), KEYS);
+    for (number, record) in records.iter().enumerate() {
+        assert_eq!(record["key"], format!("a{number:03}"));
+        assert_eq!(record["value"], value(number));
     }
 }
 

@@ -41,7 +41,7 @@ fn counted(member: &Member, key: &str) -> Option<u64> {
     let busy: Value =
         serde_json::from_str(&get_endpoint(member, "GET", "/debug/busy").2).expect("JSON");
     let keys = busy["keys"]["by_requests"].as_array().expect("a list");
-    keys.iter().find(|row| row["name"] == key)?["requests"].as_u64()
+    keys.iter().find(|record| record["name"] == key)?["requests"].as_u64()
 }
 
 async fn assert_counted(member: &Member, times: u64, ending: &str) {

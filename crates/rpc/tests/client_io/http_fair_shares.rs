@@ -149,11 +149,11 @@ async fn incomplete_requests_of_http2_give_way_to_others() {
     assert_eq!(head(response).await.status(), 200);
 }
 
-async fn fill(member: &Member, rows: usize) {
+async fn fill(member: &Member, records: usize) {
     let client = Client::connect(member.address).await;
-    for row in 0..rows {
+    for record in 0..records {
         let value = vec![b'x'; 1 << 20].into();
-        let put = pb::PutRequest { key: format!("k{row}").into(), value, ..Default::default() };
+        let put = pb::PutRequest { key: format!("k{record}").into(), value, ..Default::default() };
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
 }
@@ -251,7 +251,7 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
     // The reactor reads a list of few key-value pairs itself, and leaves one of many to a worker
     // thread.
     let linearizable = LIST.replace("true", "false");
-    for (rows, row_bytes, list) in [
+    for (records, row_bytes, list) in [
         (1, 200_000, LIST),
         (200, 1000, LIST),
         (1, 200_000, linearizable.as_str()),
@@ -263,9 +263,10 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
             ..limits()
         });
         let writer = Client::connect(member.address).await;
-        for row in 0..rows {
+        for record in 0..records {
             let value = vec![b'x'; row_bytes].into();
-            let put = pb::PutRequest { key: format!("k{row}").into(), value, ..Default::default() };
+            let put =
+                pb::PutRequest { key: format!("k{record}").into(), value, ..Default::default() };
             assert_eq!(writer.call(PUT, &put).await.code, 0);
         }
         let client = connect_http2(&member).await;
@@ -281,7 +282,7 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
             assert_eq!(head(response).await.status(), 200);
         }
         let readers: JoinSet<_> = lists.into_iter().map(body_bytes).collect();
-        assert!(readers.join_all().await.iter().all(|bytes| *bytes > rows * row_bytes));
+        assert!(readers.join_all().await.iter().all(|bytes| *bytes > records * row_bytes));
     }
 }
 

@@ -19,8 +19,8 @@ use platform::{Clock as _, MemDisk, OsClock};
 use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType};
 use replica::{Event, Proposal};
 use rpc::{
-    AskLeader, ConnectionPermit, Inbox, LeaderAnswer, LeaderRequest, Limits, Link, LoginOptions,
-    Metrics, Port, Reactor, ReactorMessage, RequestIds, Socket, State, WatchInput,
+    ConnectionPermit, ForwardedRequest, Inbox, LeaderAnswer, LeaderRequest, Limits, Link,
+    LoginOptions, Metrics, Port, Reactor, ReactorMessage, RequestIds, Socket, State, WatchInput,
 };
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use testkit::{PATIENCE, eventually, eventually_async, in_time};
@@ -597,11 +597,11 @@ impl MockBackend {
 
     fn serve_leader_requests(
         &self,
-        mut requests: tokio::sync::mpsc::Receiver<AskLeader>,
+        mut requests: tokio::sync::mpsc::Receiver<ForwardedRequest>,
         inbox: &Inbox,
     ) {
         let mut delayed_responses = Vec::new();
-        while let Some(AskLeader { token, request, .. }) = requests.blocking_recv() {
+        while let Some(ForwardedRequest { token, request, .. }) = requests.blocking_recv() {
             let mut inner = self.lock();
             inner.leader_requests.push(request);
             delayed_responses

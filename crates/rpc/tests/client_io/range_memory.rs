@@ -18,11 +18,11 @@ async fn put(client: &Client, key: String, bytes: usize) -> i64 {
     response.header.expect("a header").revision
 }
 
-async fn start((rows, row_bytes): (usize, usize)) -> (Member, Client) {
+async fn start((records, row_bytes): (usize, usize)) -> (Member, Client) {
     let member = Member::with_range_memory(MEMORY_BYTES);
     let client = Client::connect(member.address).await;
-    for row in 0..rows {
-        put(&client, format!("l{row}"), row_bytes).await;
+    for record in 0..records {
+        put(&client, format!("l{record}"), row_bytes).await;
     }
     (member, client)
 }
@@ -67,12 +67,12 @@ async fn chunks_are_bounded_when_large_pairs_follow_small_ones() {
     use pb::range_request::SortTarget;
 
     let (_member, client) = Member::start_with_client().await;
-    for row in 0..70 {
-        put(&client, format!("l{row:02}"), 1).await;
+    for record in 0..70 {
+        put(&client, format!("l{record:02}"), 1).await;
     }
-    for row in 0..10 {
-        put(&client, format!("lk{row}{}", "k".repeat(300_000)), 1).await;
-        put(&client, format!("lv{row}"), 500_000).await;
+    for record in 0..10 {
+        put(&client, format!("lk{record}{}", "k".repeat(300_000)), 1).await;
+        put(&client, format!("lv{record}"), 500_000).await;
     }
     for sort_target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
         for (keys_only, limit) in [(false, 0), (true, 0), (false, 88), (true, 78)] {
@@ -125,8 +125,8 @@ async fn a_stream_is_read_only_when_its_large_value_fits() {
 #[tokio::test]
 async fn twenty_streams_of_mixed_values_share_the_memory_while_puts_go_on() {
     let (_member, client) = start((70, 10)).await;
-    for (row, bytes) in [1_000_000, 100, 300_000, 50_000, 1_000_000].into_iter().enumerate() {
-        put(&client, format!("lv{row}"), bytes).await;
+    for (record, bytes) in [1_000_000, 100, 300_000, 50_000, 1_000_000].into_iter().enumerate() {
+        put(&client, format!("lv{record}"), bytes).await;
     }
     let mut streams = tokio::task::JoinSet::new();
     for _ in 0..20 {
@@ -180,13 +180,16 @@ async fn lists_that_are_cancelled_leave_their_memory_to_others() {
 
 #[tokio::test]
 async fn a_list_that_can_never_fit_is_rejected_with_advice() {
-    for (rows, row_bytes) in SHAPES {
-        let (_member, client) = start((3 * rows, row_bytes)).await;
+    for (records, row_bytes) in SHAPES {
+        let (_member, client) = start((3 * records, row_bytes)).await;
         let error = client.call(RANGE, &list()).await.error();
         assert!(error.starts_with("8 the response is larger than 8388608 bytes"), "{error}");
         assert!(error.contains("read the range in pages"), "{error}");
         // This page is larger than the memory, and so is served alone.
-        let page = pb::RangeRequest { limit: 2 * rows as i64, ..list() };
-        assert_eq!(client.call(RANGE, &page).await.ok::<pb::RangeResponse>().kvs.len(), 2 * rows);
+        let page = pb::RangeRequest { limit: 2 * records as i64, ..list() };
+        assert_eq!(
+            client.call(RANGE, &page).await.ok::<pb::RangeResponse>().kvs.len(),
+            2 * records
+        );
     }
 }

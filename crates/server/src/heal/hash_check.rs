@@ -1,10 +1,10 @@
-//! Runs a hash check ([`Audit`]): reads the whole database, and queries the other voters.
+//! Runs a hash check ([`HashCheck`]): reads the whole database, and queries the other voters.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use backend::Mender;
-use replica::heal::{Audit, Witness, check_database};
+use backend::PageRepairer;
+use replica::heal::{HashCheck, PeerResponses, check_database};
 use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
@@ -25,15 +25,15 @@ pub(super) struct HashChecker {
 impl HashChecker {
     /// Returns the findings. Unless `wait_for_all` is set, it does not wait for voters that cannot
     /// change a confirmation.
-    pub(super) async fn run(&self, revisions: Vec<i64>, wait_for_all: bool) -> Audit {
+    pub(super) async fn run(&self, revisions: Vec<i64>, wait_for_all: bool) -> HashCheck {
         let read_result =
             timeout(self.querier.peer_client.timeout, self.requests.linearizable_read()).await;
         let is_caught_up = matches!(read_result, Ok(Ok(())));
         let Some(local_report) = self.requests.self_heal_report(&self.record).await else {
-            return Audit::default();
+            return HashCheck::default();
         };
         let mut hash_check =
-            Audit { is_current: is_caught_up, own: local_report, ..Audit::default() };
+            HashCheck { is_current: is_caught_up, own: local_report, ..HashCheck::default() };
 
         // All members hash concurrently, so that a compaction rarely intervenes.
         let state = &self.requests.state;
@@ -64,7 +64,7 @@ impl HashChecker {
         while (wait_for_all || !hash_check.is_confirmed(&cluster))
             && let Some(response) = in_flight.join_next().await
         {
-            hash_check.witnesses.extend(response.ok().flatten());
+            hash_check.peer_responses.extend(response.ok().flatten());
         }
         hash_check
     }
@@ -81,7 +81,7 @@ impl HashChecker {
             return result;
         }
         let cluster = self.requests.state.cluster();
-        let mut repairer = Mender::new(bolt::ReadTx::clone(&reader.backend().snapshot()));
+        let mut repairer = PageRepairer::new(bolt::ReadTx::clone(&reader.backend().snapshot()));
         // Learners come last, since they may be in a site that is distant or down.
         let members = cluster.voters().chain(cluster.members().filter(|member| member.is_learner));
         let peers = members.filter(|member| member.id != cluster.local_id());
@@ -120,7 +120,7 @@ async fn fetch_hash(
     urls: &[String],
     query: &PeerQuery,
     has_quorum: bool,
-) -> Option<Witness> {
+) -> Option<PeerResponses> {
     for url in urls {
         let is_caught_up = has_quorum && querier.peer_client.catch_up(url).await.is_ok();
         if let Some(report) = querier.fetch_hash(url, query, is_caught_up).await {

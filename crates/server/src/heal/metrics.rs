@@ -6,7 +6,7 @@ use metrics::Metrics;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
-use replica::heal::{Repairs, Status, Verdict};
+use replica::heal::{HashCheckResult, Repairs, Status};
 use rpc::State;
 
 /// Adds the metrics `etcd_server_self_heal_*`, which export [`State::self_heal`]. A member without
@@ -52,7 +52,7 @@ fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
     let help = "1 for the verdict of the last audit, 0 for the others.";
     let last_outcome = IntGaugeVec::new(options("last_audit_verdict", help), &["verdict"])
         .expect(STATIC_DESCRIPTION);
-    for outcome in Verdict::ALL {
+    for outcome in HashCheckResult::ALL {
         let count = status.audits.get(&outcome).copied().unwrap_or(0);
         checks_total.with_label_values(&[outcome.name()]).inc_by(count);
         let is_last = last_check.is_some_and(|last_check| last_check.verdict == outcome);

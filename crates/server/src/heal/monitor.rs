@@ -12,7 +12,9 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use cluster::hex;
 use platform::{Clock, OsClock, OsDisk};
 use replica::Event;
-use replica::heal::{self, Action, Facts, Loss, Monitor, MonitorOptions, Start, Verdict};
+use replica::heal::{
+    self, Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions, Start,
+};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -214,7 +216,7 @@ impl MonitorThread {
             for input in self.inputs.try_iter() {
                 match input {
                     MonitorInput::SendSnapshot(message) => self.monitor.hold_snapshot(message),
-                    MonitorInput::Installed => self.monitor.audit_soon(),
+                    MonitorInput::Installed => self.monitor.check_soon(),
                 }
             }
             self.collect_updates();
@@ -223,7 +225,7 @@ impl MonitorThread {
             self.log_journal_state();
             self.admit_clients();
             match action_due {
-                Ok(Some(Action::Audit(revisions))) => self.run_hash_check(revisions).await,
+                Ok(Some(Action::HashCheck(revisions))) => self.run_hash_check(revisions).await,
                 Ok(Some(action)) => self.perform(action),
                 Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(err) => fatal(JOURNAL_REVOKE_FAILED, &err),
@@ -234,9 +236,9 @@ impl MonitorThread {
     /// Collects the updates that other threads have recorded.
     fn collect_updates(&mut self) {
         let record = &self.hash_checker.record;
-        self.monitor.note_mended(record.repaired_pages.swap(0, Ordering::Relaxed));
+        self.monitor.note_repaired(record.repaired_pages.swap(0, Ordering::Relaxed));
         let rejected_peer = record.rejected_peer.swap(NO_MEMBER, Ordering::Relaxed);
-        if rejected_peer != NO_MEMBER && self.monitor.note_refusal(self.started_at.elapsed()) {
+        if rejected_peer != NO_MEMBER && self.monitor.note_rejection(self.started_at.elapsed()) {
             warn!(
                 "remote-peer-id" = hex(rejected_peer),
                 advice = "one of the two was restored, rolled back or founded again; see what the one without a quorum logs",
@@ -247,12 +249,12 @@ impl MonitorThread {
 
     fn with_member_state<T>(
         &mut self,
-        call: impl FnOnce(&mut Monitor<OsDisk>, Facts<'_>) -> T,
+        call: impl FnOnce(&mut Monitor<OsDisk>, MemberState<'_>) -> T,
     ) -> T {
         let requests = &self.hash_checker.requests;
         let history = self.hash_checker.record.history.lock().clone();
         let releases = requests.state.peer_releases().known();
-        let member_state = Facts {
+        let member_state = MemberState {
             releases: &releases,
             uptime: self.started_at.elapsed(),
             time: self.clock.unix_time(),
@@ -270,7 +272,7 @@ impl MonitorThread {
         let state = &self.hash_checker.requests.state;
         let old_status = state.self_heal().unwrap_or_default();
         let new_status = self.monitor.status();
-        if let Some(outcome) = self.monitor.verdict()
+        if let Some(outcome) = self.monitor.last_result()
             && old_status.last_audit.is_none_or(|last_check| last_check.verdict != outcome)
         {
             log_outcome(outcome);
@@ -308,8 +310,10 @@ impl MonitorThread {
     }
 
     fn admit_clients(&self) {
-        let has_passed_check =
-            matches!(self.monitor.verdict(), Some(Verdict::Confirmed | Verdict::Unknown));
+        let has_passed_check = matches!(
+            self.monitor.last_result(),
+            Some(HashCheckResult::Confirmed | HashCheckResult::Unknown)
+        );
         if (has_passed_check || !self.checks_before_serving)
             && self.monitor.may_serve(&self.hash_checker.requests.state.cluster())
             && let Ok(is_ready) = self.published.try_recv()
@@ -320,9 +324,9 @@ impl MonitorThread {
 
     async fn run_hash_check(&mut self, revisions: Vec<i64>) {
         let hash_check = self.hash_checker.run(revisions, self.monitor.must_hear_all()).await;
-        match self
-            .with_member_state(|monitor, member_state| monitor.on_audit(member_state, hash_check))
-        {
+        match self.with_member_state(|monitor, member_state| {
+            monitor.on_hash_check(member_state, hash_check)
+        }) {
             Ok(actions) => actions.into_iter().for_each(|action| self.perform(action)),
             Err(err) => fatal(JOURNAL_REVOKE_FAILED, &err),
         }
@@ -330,7 +334,7 @@ impl MonitorThread {
 
     fn perform(&self, action: Action) {
         match action {
-            Action::Audit(_) => unreachable!("only a poll asks for an audit"),
+            Action::HashCheck(_) => unreachable!("only a poll asks for a hash check"),
             Action::Adopt(history) => self.hash_checker.record.history.lock().adopt(&history),
             // The queues are closed only when the member stops.
             Action::Consensus(event) => {
@@ -353,14 +357,18 @@ impl MonitorThread {
     }
 }
 
-fn log_outcome(outcome: Verdict) {
+fn log_outcome(outcome: HashCheckResult) {
     match outcome {
-        Verdict::Confirmed => info!("self-heal: a majority confirms this member's data"),
-        Verdict::Unknown => info!("self-heal: too few voters have a comparable hash; trying again"),
-        Verdict::Outvoted => warn!("self-heal: a majority has other data; checking once more"),
-        Verdict::Damaged => warn!("self-heal: the database is damaged; checking once more"),
-        Verdict::Disputed => warn!("self-heal: the hashes differ, and none has a majority"),
-        Verdict::Diverged => {
+        HashCheckResult::Confirmed => info!("self-heal: a majority confirms this member's data"),
+        HashCheckResult::Unknown => {
+            info!("self-heal: too few voters have a comparable hash; trying again")
+        }
+        HashCheckResult::Outvoted => {
+            warn!("self-heal: a majority has other data; checking once more")
+        }
+        HashCheckResult::Damaged => warn!("self-heal: the database is damaged; checking once more"),
+        HashCheckResult::Disputed => warn!("self-heal: the hashes differ, and none has a majority"),
+        HashCheckResult::Diverged => {
             warn!("self-heal: a majority may have another history; keeping the data")
         }
     }

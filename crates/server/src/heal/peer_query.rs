@@ -11,7 +11,7 @@ use cluster::{Cluster, Contact, Member, PeerRelease};
 use mvcc::KvHash;
 use platform::OsDisk;
 use replica::TimeLimits;
-use replica::heal::{Answer, PeerHash, Precheck, Round, Testimony, Witness};
+use replica::heal::{Answer, PeerHash, PeerReport, PeerResponses, Precheck, Round};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
@@ -101,7 +101,7 @@ impl PeerQuerier {
         let mut results = QueryResults::default();
         for (url, result, report, hash_duration) in in_flight.join_all().await {
             results.hash_duration = results.hash_duration.max(hash_duration);
-            results.responses.witnesses.extend(report.map(|report| (url.clone(), report)));
+            results.responses.peer_responses.extend(report.map(|report| (url.clone(), report)));
             if !matches!(result, Err(PeerHttpError::Unreachable(_))) {
                 results.reachable_urls.insert(url.clone());
             }
@@ -153,7 +153,7 @@ impl PeerQuerier {
     pub(super) async fn fetch_reports(
         &self,
         precheck_state: &Precheck<'_, OsDisk>,
-    ) -> BTreeMap<String, Testimony> {
+    ) -> BTreeMap<String, PeerReport> {
         let started_at = Instant::now();
         let mut pending_urls = BTreeSet::from_iter(precheck_state.urls());
         let mut in_flight = JoinSet::new();
@@ -175,8 +175,8 @@ impl PeerQuerier {
         }
     }
 
-    pub(super) async fn fetch_report(&self, url: &str) -> Option<Testimony> {
-        Testimony::from_json(&self.peer_client.get(url, PeerPage::History).await.ok()?.body)
+    pub(super) async fn fetch_report(&self, url: &str) -> Option<PeerReport> {
+        PeerReport::from_json(&self.peer_client.get(url, PeerPage::History).await.ok()?.body)
     }
 
     /// Fetches a member's view of the membership, and determines whether it is up to date.
@@ -231,7 +231,7 @@ impl PeerQuerier {
         url: &str,
         membership: Option<&Answer>,
         hash_target: Option<HashTarget>,
-    ) -> Option<Witness> {
+    ) -> Option<PeerResponses> {
         let HashTarget { revision, database_bytes } = hash_target?;
         let (cluster, is_caught_up) = match membership? {
             Answer::Empty => return None,
@@ -250,10 +250,10 @@ impl PeerQuerier {
         url: &str,
         query: &PeerQuery,
         is_caught_up: bool,
-    ) -> Option<Witness> {
+    ) -> Option<PeerResponses> {
         let response = self.peer_client.get(url, PeerPage::History).await.ok()?;
         let heal_report = match response.status {
-            200 => Some(Testimony::from_json(&response.body)?),
+            200 => Some(PeerReport::from_json(&response.body)?),
             404 => None,
             _ => return None,
         };
@@ -272,7 +272,7 @@ impl PeerQuerier {
                 Err(HashError::OtherCluster) => return None,
             });
         }
-        Some(Witness { is_current: is_caught_up, testimony: heal_report, hashes })
+        Some(PeerResponses { is_current: is_caught_up, peer_report: heal_report, hashes })
     }
 
     pub(super) async fn propose(
@@ -287,7 +287,7 @@ impl PeerQuerier {
         expect_status(call.with_tls(Some(&self.peer_client.tls)).send().await?, 204).map(drop)
     }
 
-    /// Sends the repair request of a [`backend::Mender`] to a member.
+    /// Sends the repair request of a [`backend::PageRepairer`] to a member.
     pub(super) async fn fetch_records(
         &self,
         url: &str,

@@ -1,5 +1,5 @@
-//! Runs startup recovery ([`Clearance`]) for a member without usable data. The client ports stay
-//! closed meanwhile.
+//! Runs startup recovery ([`StartupRecovery`]) for a member without usable data. The client ports
+//! stay closed meanwhile.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +9,9 @@ use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
 use platform::fs;
 use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile};
-use replica::heal::{Applicant, Clearance, Files, Join, Obstacle, Precheck, Round, Start, Step};
+use replica::heal::{
+    Blocker, Files, Join, Precheck, Round, Start, StartupConfig, StartupRecovery, Step,
+};
 use settings::ExtraSettings;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -67,7 +69,7 @@ pub(super) fn admit(
         lock::wait(&files.database_path(), || lock::try_lock(files))
     })?;
     let resumed_mode =
-        Clearance::resume(files, config.force_new_cluster).map_err(to_launch_error)?;
+        StartupRecovery::resume(files, config.force_new_cluster).map_err(to_launch_error)?;
     if config.force_new_cluster && !matches!(resumed_mode, Some(Start::Forced)) {
         warn!(
             advice = "remove the flag. To force a new cluster from this data all the same, start once without --self-heal",
@@ -86,9 +88,11 @@ pub(super) fn admit(
     version_check::check_files(files)?;
     let _probes = if extra_settings.join() { Some(ProbePort::open(config)?) } else { None };
     let has_journal = OsDisk.exists(&files.journal_path()).map_err(to_launch_error)?;
-    let mut recovery =
-        Clearance::new(files.clone(), local_member_info(config, extra_settings, has_journal)?)
-            .map_err(to_launch_error)?;
+    let mut recovery = StartupRecovery::new(
+        files.clone(),
+        local_member_info(config, extra_settings, has_journal)?,
+    )
+    .map_err(to_launch_error)?;
     if extra_settings.join() {
         recovery = recovery.with_join(join_options(config, extra_settings));
     }
@@ -105,7 +109,7 @@ pub(super) fn admit(
     let connection_limit = ConnectionLimits::from_fd_limit(config)?.peers;
     let (incoming_tx, mut incoming) = mpsc::channel(INCOMING_REQUESTS_MAX);
     let donor = recovery
-        .rows()
+        .records()
         .map(|reader| Arc::new(DataSnapshot { cluster_id, reader }) as Arc<dyn Donor>);
     let acceptor = port.accept(connection_limit, &stopper, move |socket, permit, is_secure| {
         let tls = if is_secure { Some(port_tls.clone()) } else { None };
@@ -170,7 +174,7 @@ fn local_member_info(
     config: &Config,
     extra_settings: &ExtraSettings,
     has_journal: bool,
-) -> Result<Applicant, LaunchError> {
+) -> Result<StartupConfig, LaunchError> {
     let mut peer_urls: Vec<_> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let mut other_members: Vec<Member> = Vec::new();
@@ -188,7 +192,7 @@ fn local_member_info(
             }
         }
     }
-    Ok(Applicant {
+    Ok(StartupConfig {
         name: config.name.clone(),
         peer_urls,
         is_founder: !config.initial_cluster_existing,
@@ -224,7 +228,7 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
 /// The peer queries of startup recovery. The peer port is served only while they block on the
 /// runtime.
 struct RecoveryLoop<'a> {
-    recovery: Clearance<OsDisk>,
+    recovery: StartupRecovery<OsDisk>,
     querier: PeerQuerier,
     words: shell::MemberWords,
     files: &'a Files<OsDisk>,
@@ -283,16 +287,19 @@ impl RecoveryLoop<'_> {
                     let reason = blocker.describe(&self.words);
                     match blocker {
                         // A restart would reset the backoff.
-                        Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
+                        Blocker::Pause => report.working(&format!("self-heal: {reason}")),
                         _ => report.waiting(&format!("self-heal: {reason}")),
                     }
                     // The first requests from peers may take a moment to arrive.
                     let is_in_grace_period =
-                        matches!(blocker, Obstacle::NotCalled | Obstacle::Unasked)
+                        matches!(blocker, Blocker::NotCalled | Blocker::Unasked)
                             && responses.elapsed < self.querier.peer_client.timeout;
                     if !is_in_grace_period && log_throttle.is_due(&reason) {
-                        let corrupted_range =
-                            self.recovery.holes().first().map(mvcc::describe_hole);
+                        let corrupted_range = self
+                            .recovery
+                            .corrupted_pages()
+                            .first()
+                            .map(mvcc::describe_corrupted_page);
                         warn!(reason, damaged = corrupted_range, unanswered = ?List::new(&failures), "self-heal: waiting");
                     }
                 }
@@ -312,7 +319,7 @@ impl RecoveryLoop<'_> {
         let cluster_id = recovery.cluster_id();
         let query =
             |url: &str, request| runtime.block_on(querier.fetch_records(url, cluster_id, request));
-        recovery.mend(query).map(|repaired| log_repaired_pages(&repaired))
+        recovery.repair(query).map(|repaired| log_repaired_pages(&repaired))
     }
 
     /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction

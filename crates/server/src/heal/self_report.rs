@@ -1,22 +1,22 @@
-//! Collects the local member's self-healing report ([`Testimony`]).
+//! Collects the local member's self-healing report ([`PeerReport`]).
 
 use std::sync::atomic::Ordering;
 
-use replica::heal::Testimony;
+use replica::heal::PeerReport;
 
 use crate::peers::requests::PeerRequests;
 use crate::shared::heal_record::HealRecord;
 
 impl PeerRequests {
     /// This member's self-healing report; `None` if apply is busy or has stopped.
-    pub(crate) async fn self_heal_report(&self, record: &HealRecord) -> Option<Testimony> {
+    pub(crate) async fn self_heal_report(&self, record: &HealRecord) -> Option<PeerReport> {
         let hash_tables = self.command(apply::Command::HashTables);
         let response = tokio::time::timeout(self.timeout, hash_tables).await.ok()??;
         let apply::Answer::Tables { index, hash } = response else { return None };
         let cluster = self.state.cluster();
-        let history = record.history.lock().for_testimony(&cluster);
+        let history = record.history.lock().for_peer_report(&cluster);
         let is_verified = record.is_verified.load(Ordering::SeqCst);
-        Some(Testimony {
+        Some(PeerReport {
             index,
             history,
             is_sound: is_verified,

@@ -19,7 +19,7 @@ use super::LaunchContext;
 use crate::peers::Peers;
 use crate::ports::connection_limit::FdBudget;
 use crate::shared::Shared;
-use crate::standby::{FailoverDetector, Startup};
+use crate::standby::{SharedDetector, Startup};
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
@@ -48,7 +48,7 @@ pub(super) struct Components {
     pub(super) tracer: Option<Tracer>,
     pub(super) reporters: Reporters,
     pub(super) standby: Option<standby::Tasks>,
-    pub(super) failover_detector: Arc<FailoverDetector>,
+    pub(super) failover_detector: Arc<SharedDetector>,
     pub(super) descriptors: Arc<FdBudget>,
 }
 
@@ -200,7 +200,7 @@ impl LaunchContext<'_> {
     pub(super) fn prepare_standby(
         &self,
         loaded: &mut Loaded<MemberDisk>,
-        failover_detector: &Arc<FailoverDetector>,
+        failover_detector: &Arc<SharedDetector>,
     ) -> Option<standby::Tasks> {
         let cluster_id = loaded.cluster.id();
         let failover = self.last_failover.clone().filter(|plan| plan.cluster_id == cluster_id);

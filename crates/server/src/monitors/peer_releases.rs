@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::releases::{Condition, Verdict};
+use cluster::releases::{Compatibility, Condition};
 use cluster::{Cluster, Contact, Member, PeerRelease};
 use metrics::Metrics;
 use prometheus::{IntGauge, IntGaugeVec, Opts};
@@ -52,13 +52,13 @@ impl UnsafePeerGauges {
         Self { peers, causes }
     }
 
-    fn set(&self, compatibilities: &BTreeMap<u64, Verdict>) {
+    fn set(&self, compatibilities: &BTreeMap<u64, Compatibility>) {
         self.peers
             .set(compatibilities.values().filter(|compatibility| is_unsafe(compatibility)).count()
                 as i64);
         for condition in Condition::ALL {
             let affected = compatibilities.values().filter(
-                |result| matches!(result, Verdict::Unsafe { causes, .. } if causes.contains(&condition)),
+                |result| matches!(result, Compatibility::Unsafe { causes, .. } if causes.contains(&condition)),
             );
             self.causes.with_label_values(&[condition.label()]).set(affected.count() as i64);
         }
@@ -103,7 +103,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     // For each member that has responded, when its connection at that time was established.
     let mut responded = BTreeMap::new();
     let mut usage = FeatureUsage::default();
-    let mut compatibilities: BTreeMap<u64, Verdict> = BTreeMap::new();
+    let mut compatibilities: BTreeMap<u64, Compatibility> = BTreeMap::new();
     let mut gauges = None;
     let mut log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
     loop {
@@ -199,23 +199,23 @@ fn record_ordinary_peers(
     ordinary_peers.extend(connections.iter().filter(|(id, _)| is_ordinary(*id)));
 }
 
-fn check_release(release: PeerRelease, conditions_met: &[Condition]) -> Verdict {
+fn check_release(release: PeerRelease, conditions_met: &[Condition]) -> Compatibility {
     match release {
-        PeerRelease::Quorate { .. } => Verdict::Safe,
-        PeerRelease::Other(version) => Verdict::of(version, conditions_met),
-        PeerRelease::Unnamed => Verdict::Unsafe { rules: Vec::new(), causes: Vec::new() },
+        PeerRelease::Quorate { .. } => Compatibility::Safe,
+        PeerRelease::Other(version) => Compatibility::of(version, conditions_met),
+        PeerRelease::Unnamed => Compatibility::Unsafe { rules: Vec::new(), causes: Vec::new() },
     }
 }
 
-fn is_unsafe(compatibility: &Verdict) -> bool {
-    matches!(compatibility, Verdict::Unsafe { .. } | Verdict::NewerMinor)
+fn is_unsafe(compatibility: &Compatibility) -> bool {
+    matches!(compatibility, Compatibility::Unsafe { .. } | Compatibility::NewerMinor)
 }
 
-fn log_compatibility(member: &Member, release: PeerRelease, compatibility: &Verdict) {
+fn log_compatibility(member: &Member, release: PeerRelease, compatibility: &Compatibility) {
     let warning = release.warning().unwrap_or_default();
     let text = match compatibility {
-        Verdict::Safe => return,
-        Verdict::SafeWithout(absent_conditions) => {
+        Compatibility::Safe => return,
+        Compatibility::SafeWithout(absent_conditions) => {
             info!(
                 "remote-member-id" = member.id_text(),
                 "remote-member-name" = member.name,
@@ -224,17 +224,17 @@ fn log_compatibility(member: &Member, release: PeerRelease, compatibility: &Verd
             );
             return;
         }
-        Verdict::Unsafe { causes, .. } if causes.is_empty() => {
+        Compatibility::Unsafe { causes, .. } if causes.is_empty() => {
             format!("is not safe in this cluster: {warning}")
         }
-        Verdict::Unsafe { causes, .. } => format!(
+        Compatibility::Unsafe { causes, .. } => format!(
             "is not safe in this cluster, because {}: {warning}. `etcdctl migrate plan` shows whether the members differ",
             Condition::facts(causes)
         ),
-        Verdict::NewerPatch(newest_known) => format!(
+        Compatibility::NewerPatch(newest_known) => format!(
             "runs an unknown release of etcd, which is newer than {newest_known}; `etcdctl migrate plan` shows whether the members differ"
         ),
-        Verdict::NewerMinor => {
+        Compatibility::NewerMinor => {
             "runs an unknown minor release of etcd, which may apply writes differently; upgrade quorate, or let all members run the same program".to_owned()
         }
     };

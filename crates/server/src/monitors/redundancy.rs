@@ -6,7 +6,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cluster::{Member, Partner};
+use cluster::{Member, ReadyPeer};
 use rpc::{Redundancy, State};
 use tokio::task::JoinSet;
 use tracing::info;
@@ -34,7 +34,7 @@ pub(crate) async fn run(
     loop {
         let cluster = state.cluster();
         let is_learner = cluster.member(state.member_id).is_some_and(|member| member.is_learner);
-        let is_ready = |peer_statuses: &[Partner]| {
+        let is_ready = |peer_statuses: &[ReadyPeer]| {
             if is_learner && serves_without_vote {
                 cluster.is_ready_for_restart_without_vote(peer_statuses)
             } else {
@@ -51,7 +51,7 @@ pub(crate) async fn run(
                 peer_client.clone(),
             ));
         }
-        let mut peer_statuses: Vec<Partner> = Vec::new();
+        let mut peer_statuses: Vec<ReadyPeer> = Vec::new();
         while let Some(result) = in_flight.join_next().await {
             peer_statuses.extend(result.ok().flatten());
             // Once a quorum is connected, no further response can change a positive result.
@@ -87,7 +87,7 @@ async fn query_member(
     state: Arc<State>,
     transport: Weak<Transport>,
     peer_client: PeerHttpClient,
-) -> Option<Partner> {
+) -> Option<ReadyPeer> {
     let id = member.id;
     let queries = async {
         tokio::join!(peer_client.version_of(&member, false), peer_client.catch_up_member(&member))
@@ -95,5 +95,5 @@ async fn query_member(
     let (version, caught_up) = wait_while_expected(queries, || is_connected(&state, id)).await?;
     let is_waiting = caught_up.and(version.ok())?.awaits_redundancy;
     let has_connected = transport.upgrade().is_some_and(|strong| strong.open_streams(id) > 0);
-    Some(Partner { id, has_connected, is_waiting })
+    Some(ReadyPeer { id, has_connected, is_waiting })
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use api::Error;
 use http::header::{AUTHORIZATION, HeaderValue};
-use replica::relay::{CHECK_INTERVAL, Question, RETRY_INTERVAL, Relay, Request};
-use rpc::{AskLeader, Inbox, LeaderAnswer, LeaderRequest, ReactorMessage, Token};
+use replica::relay::{CHECK_INTERVAL, ClientRequest, RETRY_INTERVAL, Relay, Request};
+use rpc::{ForwardedRequest, Inbox, LeaderAnswer, LeaderRequest, ReactorMessage, Token};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -31,7 +31,7 @@ const PROMOTIONS_MAX: usize = 4;
 
 /// Forwards requests until the RPC layer, which limits their number, shuts down.
 pub(crate) async fn run(
-    mut incoming: mpsc::Receiver<AskLeader>,
+    mut incoming: mpsc::Receiver<ForwardedRequest>,
     requests: Arc<PeerRequests>,
     local_promoter: LocalPromoter,
     inboxes: Arc<[Arc<Inbox>]>,
@@ -113,14 +113,14 @@ impl Forwarder {
         }
     }
 
-    fn add(&mut self, forwarded: AskLeader) {
+    fn add(&mut self, forwarded: ForwardedRequest) {
         let request = match forwarded.request {
             LeaderRequest::Promote(id) => return self.spawn_promotion(id, forwarded),
             LeaderRequest::LeaseRenew(id) => Request::Renew(id),
             LeaderRequest::LeaseTimeToLive { id, keys } => Request::TimeToLive { id, keys },
         };
         let deadline = forwarded.deadline.saturating_duration_since(self.epoch);
-        self.relay.add(Question {
+        self.relay.add(ClientRequest {
             token: forwarded.token,
             client: forwarded.client,
             deadline,
@@ -161,7 +161,7 @@ impl Forwarder {
         }
     }
 
-    fn spawn_promotion(&self, id: u64, forwarded: AskLeader) {
+    fn spawn_promotion(&self, id: u64, forwarded: ForwardedRequest) {
         let requests = Arc::clone(&self.requests);
         let inboxes = Arc::clone(&self.inboxes);
         let promotion_permits = Arc::clone(&self.promotion_permits);

@@ -14,7 +14,7 @@ pub(crate) struct HealRecord {
     pub(crate) is_dry_run: bool,
     /// Apply records each entry here before it applies it.
     pub(crate) history: Mutex<History>,
-    /// See [`replica::heal::Testimony::is_sound`].
+    /// See [`replica::heal::PeerReport::is_sound`].
     pub(crate) is_verified: AtomicBool,
     /// The member whose message was last rejected because of its history; 0 once the thread
     /// `self-heal` has seen that.
@@ -41,6 +41,6 @@ impl HealRecord {
     pub(crate) fn start_at(&self, applier: &Applier, replica: &Replica) {
         let mut history = self.history.lock();
         history.start_at(applier.applied(), applier.reader().current_revision());
-        history.set_opening(replica.opening());
+        history.set_term_start(replica.term_start());
     }
 }

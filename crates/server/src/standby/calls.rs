@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb::AlarmType;
 use cluster::Member;
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Contact, Listing, Refusal, Report, Seat};
+use cluster::standby::{Announcement, Contact, FailoverRejection, Listing, MemberEntry, Report};
 use rpc::{StandbyCall, State};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -54,8 +54,8 @@ async fn handle_request(
         StandbyCall::Report(_) if context.contact() == Contact::Busy => {}
         StandbyCall::Report(reply) => {
             let list_members =
-                || requests.state.cluster().members().cloned().map(Seat::from).collect();
-            let members: Vec<Seat> = list_members();
+                || requests.state.cluster().members().cloned().map(MemberEntry::from).collect();
+            let members: Vec<MemberEntry> = list_members();
             let mut status = report(&context, &requests, members.clone()).await;
             // The command ranks the lists by the applied index, so a list must not be older than
             // that.
@@ -74,7 +74,11 @@ async fn handle_request(
 }
 
 /// Queries these members and the quorum, and then inspects this member.
-async fn report(context: &StandbyContext, requests: &PeerRequests, members: Vec<Seat>) -> Report {
+async fn report(
+    context: &StandbyContext,
+    requests: &PeerRequests,
+    members: Vec<MemberEntry>,
+) -> Report {
     let state = &requests.state;
     let peer_client = PeerHttpClient::new(&requests.tls, context.limits.request());
     let deadline = Instant::now() + context.limits.short_request().min(REPORT_TIMEOUT_MAX);
@@ -86,7 +90,8 @@ async fn report(context: &StandbyContext, requests: &PeerRequests, members: Vec<
     let disk_fault = if has_quorum { None } else { find_disk_fault(context).await };
     let mut responses = in_flight.join_all().await;
     responses.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
-    let (members, member_lists): (Vec<Seat>, Vec<Option<Listing>>) = responses.into_iter().unzip();
+    let (members, member_lists): (Vec<MemberEntry>, Vec<Option<Listing>>) =
+        responses.into_iter().unzip();
     let is_local_corruption = |alarm: &apply::Alarm| {
         alarm.member_id == state.member_id && alarm.alarm == i32::from(AlarmType::Corrupt)
     };
@@ -104,7 +109,7 @@ async fn report(context: &StandbyContext, requests: &PeerRequests, members: Vec<
         age: lag.age(now),
         revisions_behind: lag.revisions(applied, now).filter(|behind| has_quorum || *behind > 0),
         has_quorum,
-        is_damaged: reader.has_met_damage() || alarms.iter().any(is_local_corruption),
+        is_damaged: reader.has_met_corruption() || alarms.iter().any(is_local_corruption),
         has_alarm: !alarms.is_empty(),
         members,
         takeover: context.failover.clone(),
@@ -120,7 +125,7 @@ async fn find_disk_fault(context: &StandbyContext) -> Option<String> {
     let files = context.files.clone();
     let task = spawn_blocking(move || {
         let _guard = guard;
-        files.check_room()
+        files.check_space()
     });
     task.await.ok()?.err().map(|error| error.to_string())
 }
@@ -149,11 +154,11 @@ async fn persist_announcement(
 
 /// A standby that has left for a failover is not connected, so such members have until `deadline`.
 async fn query_member(
-    member_status: Seat,
+    member_status: MemberEntry,
     state: Arc<State>,
     peer_client: PeerHttpClient,
     deadline: Instant,
-) -> (Seat, Option<Listing>) {
+) -> (MemberEntry, Option<Listing>) {
     let member = Member::from(member_status.clone());
     let is_expected = || Instant::now() < deadline || is_connected(&state, member.id);
     let response = wait_while_expected(peer_client.version_of(&member, false), is_expected).await;
@@ -161,7 +166,7 @@ async fn query_member(
         Some(Ok(response)) => response.contact,
         Some(Err(_)) | None => Contact::Silent,
     };
-    let member_status = Seat { contact: standby_status, ..member_status };
+    let member_status = MemberEntry { contact: standby_status, ..member_status };
     if standby_status == Contact::Silent || member.id == state.member_id {
         return (member_status, None);
     }
@@ -183,7 +188,7 @@ async fn accept_failover(
     context: &StandbyContext,
     requests: &PeerRequests,
     plan: Plan,
-    reply: oneshot::Sender<Result<(), Refusal>>,
+    reply: oneshot::Sender<Result<(), FailoverRejection>>,
 ) {
     if context.is_failing_over.swap(true, Ordering::SeqCst) {
         return;
@@ -218,16 +223,16 @@ async fn prepare_failover(
     context: &StandbyContext,
     requests: &PeerRequests,
     plan: &Plan,
-) -> Result<(), Refusal> {
+) -> Result<(), FailoverRejection> {
     let local_report =
         report(context, requests, plan.members_to_ask(&requests.state.cluster())).await;
     plan.accept(&local_report)?;
     match requests.command(apply::Command::View).await {
         Some(apply::Answer::DiskFull) => {
-            Err(Refusal::Disk(local_report.name(), "its disk is full".to_owned()))
+            Err(FailoverRejection::Disk(local_report.name(), "its disk is full".to_owned()))
         }
         Some(_) => Ok(()),
         // Apply rejects a command only while many entries wait.
-        None => Err(Refusal::Changed(local_report.name())),
+        None => Err(FailoverRejection::Changed(local_report.name())),
     }
 }

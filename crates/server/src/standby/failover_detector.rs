@@ -1,12 +1,12 @@
-//! Runs failover detection ([`Lookout`]), with or without `--standby`: queries peers, and persists
-//! and reports the result.
+//! Runs failover detection ([`FailoverDetector`]), with or without `--standby`: queries peers, and
+//! persists and reports the result.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::page::PeerPage;
 use cluster::standby::succession::Successor;
-use cluster::standby::{Lookout, Sighting};
+use cluster::standby::{FailoverDetector, MembersResponse};
 use cluster::{Cluster, hex};
 use metrics::Metrics;
 use parking_lot::{Mutex, MutexGuard};
@@ -30,19 +30,19 @@ use crate::peers::requests::PeerRequests;
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The failover detector, which its task shares with the transport.
-pub(crate) struct FailoverDetector {
-    failover_detector: Mutex<Lookout>,
+pub(crate) struct SharedDetector {
+    failover_detector: Mutex<FailoverDetector>,
     /// Notified when the messages of a leader wait for a failover check.
     check_needed: Notify,
     files: StandbyFiles<OsDisk>,
 }
 
-impl FailoverDetector {
+impl SharedDetector {
     pub(crate) fn new(config: &Config, is_standby: bool, cluster_id: u64) -> Arc<Self> {
         let files = StandbyFiles(config.files());
-        let limits = config.timeouts().lookout();
+        let limits = config.timeouts().failover_detector();
         let mut failover_detector =
-            Lookout::new(is_standby, limits, files.successor(cluster_id), uptime());
+            FailoverDetector::new(is_standby, limits, files.successor(cluster_id), uptime());
         if is_standby {
             failover_detector.on_announcement(files.announcement(cluster_id));
         }
@@ -53,11 +53,11 @@ impl FailoverDetector {
         })
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Lookout> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, FailoverDetector> {
         self.failover_detector.lock()
     }
 
-    /// See [`Lookout::admits`].
+    /// See [`FailoverDetector::admits`].
     pub(super) fn admits(&self, message: &raft::Message, is_learner: bool) -> bool {
         let is_admitted = self.lock().admits(message, is_learner, uptime());
         if !is_admitted {
@@ -88,7 +88,11 @@ impl FailoverDetector {
 
     /// Calls the failover detector. The RPC layer learns the outcome before the transport can give
     /// another message to Raft.
-    fn update<T>(&self, state: &State, call: impl FnOnce(&mut Lookout, &Cluster) -> T) -> T {
+    fn update<T>(
+        &self,
+        state: &State,
+        call: impl FnOnce(&mut FailoverDetector, &Cluster) -> T,
+    ) -> T {
         let local_cluster = state.cluster();
         let mut failover_detector = self.lock();
         let result = call(&mut failover_detector, &local_cluster);
@@ -148,7 +152,7 @@ struct Reporter {
 }
 
 impl Reporter {
-    async fn report(&mut self, failover_detector: &FailoverDetector, state: &State) {
+    async fn report(&mut self, failover_detector: &SharedDetector, state: &State) {
         let successor = failover_detector.lock().successor().cloned();
         if successor != self.persisted_successor {
             self.store(failover_detector.files.clone(), successor).await;
@@ -217,9 +221,9 @@ fn log_successor(id: u64, is_superseded: bool) {
 }
 
 /// The cluster of the member at `url`, with its successor if the member knows of one.
-async fn query_cluster(peer_client: &PeerHttpClient, url: &str) -> Option<Sighting> {
+async fn query_cluster(peer_client: &PeerHttpClient, url: &str) -> Option<MembersResponse> {
     let response = peer_client.get(url, PeerPage::Members).await.ok()?;
     let successor = response.headers.get(SUCCESSOR_HEADER);
     let successor = successor.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-    Some(Sighting { cluster: read_members(response).ok()?, successor })
+    Some(MembersResponse { cluster: read_members(response).ok()?, successor })
 }

@@ -79,7 +79,7 @@ pub(super) async fn monitor_leader_contact(
     consensus: mpsc::Sender<Event>,
 ) {
     let state = &requests.state;
-    let interval = context.limits.lookout().silence / CHECKS_PER_TIMEOUT;
+    let interval = context.limits.failover_detector().silence / CHECKS_PER_TIMEOUT;
     loop {
         sleep(interval).await;
         if let Some(age) = persisted_at.and_then(|at| OsClock::new().unix_time().checked_sub(at)) {

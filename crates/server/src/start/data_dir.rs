@@ -12,7 +12,7 @@ use bytes::Bytes;
 use gotext::std_duration;
 use platform::Disk;
 pub(crate) use replica::boot::Loaded;
-use replica::boot::{self, Beginning, Files, ForceError, Inspection, Opened, Start, State};
+use replica::boot::{self, Files, FirstStart, ForceError, Inspection, Opened, Start, State};
 use tracing::{error, info, warn};
 use transport::Tls;
 
@@ -40,7 +40,7 @@ pub(crate) fn load<D: Disk>(
     let wal_lock = lock::wait(&db_path, || lock::try_lock(&files))?;
     boot::prepare(&files, start_mode).map_err(to_launch_error)?;
     drop(wal_lock);
-    let choose_bootstrap = || match Beginning::admitted(start_mode) {
+    let choose_bootstrap = || match FirstStart::admitted(start_mode) {
         Some(bootstrap) => Ok(bootstrap),
         None => first_start::from_config(config, reject_rejoin, tls),
     };

@@ -8,7 +8,7 @@ use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
 use platform::OsDisk;
 use replica::TimeLimits;
-use replica::boot::{Beginning, accepts_learners};
+use replica::boot::{FirstStart, accepts_learners};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
@@ -30,7 +30,7 @@ pub(crate) fn join(
     reject_rejoin: bool,
     initial: &InitialCluster,
     tls: &Tls,
-) -> Result<Beginning, LaunchError> {
+) -> Result<FirstStart, LaunchError> {
     initial.verify_join(&config.name)?;
     let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
     let urls = remote_peer_urls(&cluster, &config.name);
@@ -58,7 +58,7 @@ pub(crate) fn join(
     if !accepts_learners(&existing_cluster, config.max_learners) {
         return Err(LaunchError::TooManyLearners);
     }
-    Ok(Beginning::join(&existing_cluster, local_id))
+    Ok(FirstStart::join(&existing_cluster, local_id))
 }
 
 /// Logs how the running cluster's membership differs from the flags.

@@ -16,20 +16,20 @@ pub(crate) fn add_checksums<D: Disk>(
     committer: &mut Committer<D>,
 ) -> Result<(), backend::Error> {
     let file = committer.view();
-    if file.is_sealed() {
+    if file.has_checksums() {
         return Ok(());
     }
     let path = file.path().display();
     let size = file.size();
     let started_at = Instant::now();
     let mut next_log_at = PROGRESS_INTERVAL;
-    committer.seal(backend, |bytes| {
+    committer.add_checksums(backend, |bytes| {
         if started_at.elapsed() >= next_log_at {
             next_log_at = started_at.elapsed() + PROGRESS_INTERVAL;
             info!(%path, "read-bytes" = bytes, "size-bytes" = size, "sealing the database");
         }
     })?;
-    if !committer.view().is_sealed() {
+    if !committer.view().has_checksums() {
         let advice = "make room on this disk, and restart the member";
         warn!(%path, advice, "the disk is too full to seal the database, so damage in it goes unnoticed");
     } else if backend.consistent_index().index > 0 {

@@ -1,5 +1,5 @@
 //! Keeps a member that [watches its disks](Applier::watches_disks) alive when they are full.
-//! [`Reserve`] makes the decisions.
+//! [`Ballast`] makes the decisions.
 //!
 //! The guard wraps the disks of the WAL and the backend. A write that fails for lack of space is
 //! retried after the ballast file and old WAL segments are deleted. It then blocks until there is
@@ -16,7 +16,7 @@ use apply::{Applier, DiskSpace};
 use parking_lot::Mutex;
 use platform::{Call, Clock, Layer, OsClock, OsDisk};
 use replica::boot::Files;
-use replica::{Recourse, Reserve};
+use replica::{Ballast, DiskFullAction};
 use tracing::warn;
 
 /// The retry interval of a write.
@@ -34,7 +34,7 @@ pub(crate) struct DiskGuard(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     clock: OsClock,
-    space_reserve: Mutex<Reserve<OsDisk>>,
+    space_reserve: Mutex<Ballast<OsDisk>>,
     full_until: Mutex<Duration>,
     /// The disk thread uses these for each append, and must not wait for a measurement.
     is_enabled: AtomicBool,
@@ -48,7 +48,7 @@ impl DiskGuard {
     pub(crate) fn new(files: Files<OsDisk>, request_timeout: Duration, clock: OsClock) -> Self {
         Self(Arc::new(Inner {
             clock,
-            space_reserve: Mutex::new(Reserve::new(files, wal::SEGMENT_BYTES, request_timeout)),
+            space_reserve: Mutex::new(Ballast::new(files, wal::SEGMENT_BYTES, request_timeout)),
             full_until: Mutex::default(),
             is_enabled: AtomicBool::new(false),
             short_segments: AtomicBool::new(false),
@@ -90,12 +90,12 @@ impl DiskGuard {
         self.0.snapshot_index.store(index, Ordering::Relaxed);
     }
 
-    /// Sets whether a blocked write may time out. See [`Reserve::set_dispensable`].
+    /// Sets whether a blocked write may time out. See [`Ballast::set_dispensable`].
     pub(crate) fn set_dispensable(&self, is_dispensable: bool) {
         self.0.space_reserve.lock().set_dispensable(is_dispensable);
     }
 
-    /// See [`Reserve::measure`].
+    /// See [`Ballast::measure`].
     pub(crate) fn measure(&self, needed_bytes: u64) -> DiskSpace {
         let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
         let space = self.0.space_reserve.lock().measure(
@@ -107,7 +107,7 @@ impl DiskGuard {
         space
     }
 
-    /// See [`Reserve::stop`].
+    /// See [`Ballast::stop`].
     pub(crate) fn stop(&self) {
         self.0.space_reserve.lock().stop();
     }
@@ -126,13 +126,13 @@ impl Layer for DiskGuard {
         let dir = path.parent().unwrap_or(path).display();
         let prefix = if self.0.has_auto_free.load(Ordering::Relaxed) { "auto-free: " } else { "" };
         match action {
-            Recourse::Fail => return false,
-            Recourse::Repeat => warn!(
+            DiskFullAction::Fail => return false,
+            DiskFullAction::Repeat => warn!(
                 folder = %dir,
                 %error,
                 "{prefix}a write has found the disk full, so this member has given up its reserve and the old files of its log"
             ),
-            Recourse::Wait => {
+            DiskFullAction::Wait => {
                 if failures == FAILURES_BEFORE_WARNING {
                     warn!(
                         folder = %dir,

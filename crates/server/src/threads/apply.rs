@@ -9,11 +9,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendErr
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use apply::{Applier, Input, Intake, Output, UnfinishedReply};
+use apply::{Applier, ApplyQueue, Input, Output, UnfinishedReply};
 use mvcc::watch::Response;
 use platform::{Clock, OsClock};
 use replica::Event;
-use replica::lazy::Untold;
+use replica::lazy::ApplyNotifications;
 use rpc::{Inbox, PEER_REACTOR, ReactorMessage, RequestIds, SERVER_REACTOR, SharedTask, Token};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
@@ -80,14 +80,16 @@ pub(crate) fn start(
 ) -> Result<JoinHandle<()>, LaunchError> {
     let stage = ApplyStage {
         applier,
-        entry_queue: Intake::default(),
+        entry_queue: ApplyQueue::default(),
         clock: shared.clock,
         warning_duration: shared.config.warning_apply_duration,
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
         shared_applied_index: Arc::clone(&shared.applied),
         // Only the reactor in the ID matters.
-        consensus_outbox: Untold::new(RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id()),
+        consensus_outbox: ApplyNotifications::new(
+            RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id(),
+        ),
         outputs,
         watchers,
         inboxes: Arc::clone(&shared.inboxes),
@@ -107,14 +109,14 @@ pub(crate) fn start(
 /// The applier and its connections to the rest of the member.
 struct ApplyStage {
     applier: Applier,
-    entry_queue: Intake,
+    entry_queue: ApplyQueue,
     clock: OsClock,
     /// An entry that takes longer to apply is logged.
     warning_duration: Duration,
     consensus: mpsc::Sender<Event>,
     consensus_task: SharedTask,
     shared_applied_index: Arc<AppliedIndex>,
-    consensus_outbox: Untold,
+    consensus_outbox: ApplyNotifications,
     outputs: Outputs,
     watchers: Watchers,
     inboxes: Arc<[Arc<Inbox>]>,
@@ -357,7 +359,7 @@ impl ApplyStage {
         let notified = self.watchers.notify(&mut out.events);
         let responses = notified.as_ref().map_or(&[][..], Notified::responses);
         let _inline_run =
-            reactor_to_run_inline(&self.inboxes, out, responses).and_then(Inbox::visit);
+            reactor_to_run_inline(&self.inboxes, out, responses).and_then(Inbox::try_inline);
         drop(notified);
         self.submit_scans(out);
         self.deliver_replies(out);
@@ -368,7 +370,7 @@ impl ApplyStage {
     fn notify_consensus(&mut self, out: &mut Output) {
         self.consensus_outbox.add(out, self.applier.applied_index());
         let send = |event| {
-            let _inline_run = self.consensus_task.visit();
+            let _inline_run = self.consensus_task.try_inline();
             match self.consensus.try_send(event) {
                 Err(mpsc::error::TrySendError::Full(event)) => Some(event),
                 _ => None,

@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 
 use platform::Clock;
 use rpc::{
-    AccessLog, Activity, AskLeader, Inbox, Link, Reactor, RequestIds, SettingsRequest, Tracer,
-    WatchInput,
+    AccessLog, Activity, ForwardedRequest, Inbox, Link, Reactor, RequestIds, SettingsRequest,
+    Tracer, WatchInput,
 };
 
 use crate::LaunchError;
@@ -21,7 +21,7 @@ use crate::shared::spawn::start_thread;
 pub(crate) fn start(
     shared: &Shared<'_>,
     watch_queue: SyncSender<WatchInput>,
-    forwarder_queue: tokio::sync::mpsc::Sender<AskLeader>,
+    forwarder_queue: tokio::sync::mpsc::Sender<ForwardedRequest>,
     (reader, leases): (mvcc::Reader, lease::Reader),
     tracer: Option<Tracer>,
     access_log: Option<Arc<AccessLog>>,

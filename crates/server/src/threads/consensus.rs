@@ -25,8 +25,8 @@ use metrics::Metrics;
 use parking_lot::Mutex;
 use platform::Clock;
 use replica::heal::Loss;
-use replica::lazy::{self, Unwritten};
-use replica::{Effect, Event, LeaseAnswer, Opening, Promoter, Replica};
+use replica::lazy::{self, DeferredCommit};
+use replica::{Effect, Event, LeaseResponse, Promoter, Replica, TermStart};
 use rpc::{Inbox, LeaderAnswer, PEER_REACTOR, ReactorMessage, SharedTask, State, Token};
 use tokio::runtime::Handle;
 use tracing::{debug, error, info, warn};
@@ -87,7 +87,7 @@ pub(crate) fn start(
     peers: &Peers,
     monitor: Option<Sender<MonitorInput>>,
 ) -> Result<ConsensusHandle, LaunchError> {
-    let heal_record = shared.self_heal.clone().map(|record| (record, replica.opening()));
+    let heal_record = shared.self_heal.clone().map(|record| (record, replica.term_start()));
     let consensus = Consensus {
         replica,
         clock: shared.clock,
@@ -99,7 +99,7 @@ pub(crate) fn start(
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
         link_prober: LinkProber::new(shared.consensus.clone(), &shared.metrics),
-        pending_appends: Unwritten::default(),
+        pending_appends: DeferredCommit::default(),
         apply: ApplyOutbox::new(shared.apply.clone()),
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
@@ -141,14 +141,14 @@ struct Consensus<C> {
     disk: Sender<DiskInput>,
     log_reader: LogReader,
     link_prober: LinkProber,
-    pending_appends: Unwritten,
+    pending_appends: DeferredCommit,
     apply: ApplyOutbox,
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
     monitor: Option<Sender<MonitorInput>>,
     /// With self-healing, its record and the term start that it was last given.
-    heal_record: Option<(Arc<HealRecord>, Opening)>,
+    heal_record: Option<(Arc<HealRecord>, TermStart)>,
     on_corruption: CorruptionExit,
     /// Set if learners are promoted automatically.
     promoter: Option<Promoter>,
@@ -326,10 +326,10 @@ impl<C: Clock> Consensus<C> {
         #[cfg(feature = "failpoints")]
         self.send_failpoints(effects).await;
         if let Some((record, last_term_start)) = &mut self.heal_record
-            && *last_term_start != self.replica.opening()
+            && *last_term_start != self.replica.term_start()
         {
-            *last_term_start = self.replica.opening();
-            record.history.lock().set_opening(*last_term_start);
+            *last_term_start = self.replica.term_start();
+            record.history.lock().set_term_start(*last_term_start);
         }
         // This comes first, so that no client sees an entry applied before it is committed.
         let committed = self.replica.committed();
@@ -461,9 +461,9 @@ impl<C: Clock> Consensus<C> {
 
     /// A reactor queries only the order of leases. All other requests come through the task that
     /// finds the leader.
-    fn deliver_lease_response(&self, token: u64, response: LeaseAnswer) {
+    fn deliver_lease_response(&self, token: u64, response: LeaseResponse) {
         match response {
-            LeaseAnswer::Sorted(ids) => {
+            LeaseResponse::Sorted(ids) => {
                 let result = Ok(LeaderAnswer::Leases(ids));
                 self.deliver(Token(token).reactor(), ReactorMessage::Leader { token, result });
             }

@@ -187,7 +187,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     /// Runs consensus inline for `event`, if it is idle. Consensus may have ended, and does not
     /// need the event then.
     fn notify_consensus(&self, event: Event) {
-        let inline_run = self.consensus_task.visit();
+        let inline_run = self.consensus_task.try_inline();
         let result = self.consensus.try_send(event);
         drop(inline_run);
         if let Err(TrySendError::Full(event)) = result {

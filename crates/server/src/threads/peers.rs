@@ -9,7 +9,7 @@ use bytes::Bytes;
 use platform::Disk;
 use replica::Event;
 use replica::origin::Origin;
-use rpc::{AccessLog, AskLeader, Redundancy};
+use rpc::{AccessLog, ForwardedRequest, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use transport::{Caller, Donor, MinThroughput, Owner, Request, Tls, Transport};
@@ -29,14 +29,14 @@ use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::queues::forwarded_requests_max;
-use crate::standby::{FailoverDetector, StandbyContext};
+use crate::standby::{SharedDetector, StandbyContext};
 
 /// What this member advertises to its peers.
 pub(crate) struct PeerIdentity {
     pub(crate) version_pin: VersionPin,
     /// Set with `--standby`.
     pub(crate) standby: Option<Arc<StandbyContext>>,
-    pub(crate) failover_detector: Arc<FailoverDetector>,
+    pub(crate) failover_detector: Arc<SharedDetector>,
     pub(crate) origin: Option<Origin>,
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn start_forwarder(
     shared: &Shared<'_>,
     peers: &Peers,
     descriptors: Arc<FdBudget>,
-) -> mpsc::Sender<AskLeader> {
+) -> mpsc::Sender<ForwardedRequest> {
     let (sender, receiver) = mpsc::channel(forwarded_requests_max(shared.resources));
     let requests = Arc::clone(&peers.requests);
     let local_promoter = LocalPromoter::new(shared, Arc::clone(&requests));
@@ -147,7 +147,7 @@ struct EventReceiver {
     self_heal: Option<Arc<HealRecord>>,
     max_learners: usize,
     standby: Option<Arc<StandbyContext>>,
-    failover_detector: Arc<FailoverDetector>,
+    failover_detector: Arc<SharedDetector>,
     origin_check: Option<OriginCheck>,
 }
 

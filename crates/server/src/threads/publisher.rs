@@ -155,9 +155,10 @@ impl Publisher {
         if !out.space_events.is_empty() || !out.reached_quotas.is_empty() {
             // A prefix scan knows only keys, and would blame their history.
             out.space_events.retain(|event| {
-                !(matches!(event, SpaceEvent::Census(_)) && leases::warn_if_leases_fill_db(applier))
+                !(matches!(event, SpaceEvent::PrefixScan(_))
+                    && leases::warn_if_leases_fill_db(applier))
             });
-            space::log(out, applier.room());
+            space::log(out, applier.space_usage());
         }
         for ttl in out.granted_ttls.drain(..) {
             self.metrics.debugging_lease_ttl_total.observe(ttl as f64);

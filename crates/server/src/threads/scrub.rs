@@ -90,7 +90,7 @@ struct ScrubThread {
     scrubber: Scrubber,
     progress: ProgressFile,
     saved_at: Duration,
-    /// [`mvcc::Reader::has_met_damage`] at the last step.
+    /// [`mvcc::Reader::has_met_corruption`] at the last step.
     has_seen_corruption: bool,
     /// Whether a read since the end of the last pass may have come from a cache.
     has_read_cache: bool,
@@ -115,7 +115,7 @@ impl ScrubThread {
 
     fn step(&mut self, store: &mvcc::Reader) {
         let Self { scrubber, metrics, heal_record, clock, .. } = self;
-        let has_seen_corruption = store.has_met_damage();
+        let has_seen_corruption = store.has_met_corruption();
         if !mem::replace(&mut self.has_seen_corruption, has_seen_corruption) && has_seen_corruption
         {
             scrubber.hurry();
@@ -123,21 +123,21 @@ impl ScrubThread {
         scrubber.set_revision(store.current_revision());
         let bytes_before = scrubber.bytes();
         let passes_before = scrubber.passes();
-        let corrupted_before = scrubber.damaged_pages();
+        let corrupted_before = scrubber.corrupted_page_count();
         let file = store.backend().snapshot();
         let advice = if heal_record.is_some() { HEALING_ADVICE } else { &self.advice };
         let mut corrupted_pages = 0;
         let mut repaired_pages = 0;
-        let on_corrupted_page = |page: &bolt::Hole| {
+        let on_corrupted_page = |page: &bolt::CorruptedPage| {
             corrupted_pages += 1;
             if corrupted_pages <= LOGGED_PAGES_MAX {
-                let key_range = mvcc::describe_hole(page);
+                let key_range = mvcc::describe_corrupted_page(page);
                 error!(error = %page.damage, rows = key_range, advice, "scrub: found a damaged page");
             }
             // Without a good copy in the cache, this read makes self-healing query the other
             // members.
             if heal_record.is_some() {
-                match file.mend_from_cache(page) {
+                match file.repair_from_cache(page) {
                     Ok(is_repaired) => repaired_pages += u64::from(is_repaired),
                     Err(error) if corrupted_pages <= LOGGED_PAGES_MAX => {
                         warn!(%error, advice = self.advice.as_str(), "scrub: failed to mend a page");
@@ -159,7 +159,7 @@ impl ScrubThread {
             && repaired_pages > 0
         {
             // The error may be that of a commit's pages, and the system reports it only once.
-            if let Err(err) = file.sync_mended() {
+            if let Err(err) = file.sync_repairs() {
                 fatal("scrub: failed to sync mended pages", &err);
             }
             record.repaired_pages.fetch_add(repaired_pages, Ordering::Relaxed);
@@ -170,11 +170,11 @@ impl ScrubThread {
         }
         // Corruption that the scrub found itself must not speed it up.
         self.has_seen_corruption |= corrupted_pages > 0;
-        if corrupted_before > 0 && scrubber.damaged_pages() == 0 {
+        if corrupted_before > 0 && scrubber.corrupted_page_count() == 0 {
             info!("scrub: the damaged pages are gone");
         }
-        metrics.is_sealed.set(file.is_sealed().into());
-        metrics.damaged_pages.set(scrubber.damaged_pages() as i64);
+        metrics.is_sealed.set(file.has_checksums().into());
+        metrics.damaged_pages.set(scrubber.corrupted_page_count() as i64);
         metrics.read_bytes.inc_by(scrubber.bytes() - bytes_before);
         if scrubber.passes() > passes_before {
             metrics.reads_cache.set(mem::take(&mut self.has_read_cache).into());

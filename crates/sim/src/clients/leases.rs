@@ -1,7 +1,7 @@
 //! Clients' lease requests, and the checks of the responses.
 
 use auth::Access;
-use replica::LeaseAnswer;
+use replica::LeaseResponse;
 use replica::relay::Request;
 
 use super::request::Op;
@@ -32,7 +32,7 @@ impl World {
         &mut self,
         node: usize,
         request_id: u64,
-        response: &LeaseAnswer,
+        response: &LeaseResponse,
     ) {
         let Some(pending) = self.take_pending(node, request_id) else { return };
         self.trace.log(self.now, || {
@@ -44,7 +44,7 @@ impl World {
         self.record_served(&pending);
         let revoked_at = self.observer.revoked.get(&id).map(|revoked| revoked.at);
         match response {
-            LeaseAnswer::Alive { .. } => {
+            LeaseResponse::Alive { .. } => {
                 self.clients.completed += 1;
                 if revoked_at.is_some_and(|at| at < pending.started_at) {
                     self.observer.violation(format!("lease {id} was renewed after it was revoked"));
@@ -54,7 +54,7 @@ impl World {
                     lease.keep_alive_times.push(pending.started_at);
                 }
             }
-            LeaseAnswer::NotFound if revoked_at.is_none() => {
+            LeaseResponse::NotFound if revoked_at.is_none() => {
                 self.observer.violation(format!("lease {id} was not found before it was revoked"));
             }
             _ => self.clients.failed += 1,

@@ -8,7 +8,7 @@ use api::service::Rpc;
 use api::wire::Encode;
 use auth::Identity;
 use bytes::Bytes;
-use cluster::standby::Need;
+use cluster::standby::Requirement;
 use prost::Message;
 
 use super::{Clients, Lease, key_of};
@@ -86,14 +86,14 @@ pub(super) enum Op {
 
 impl Op {
     /// What the request needs of a standby. All changes count as transactions.
-    pub(super) fn need(&self) -> Need {
+    pub(super) fn need(&self) -> Requirement {
         let rpc = match self {
             Self::Get(_) | Self::SerializableGet(_) | Self::All => Rpc::KvRange,
             Self::KeepAlive(_) => Rpc::LeaseKeepAlive,
             Self::TimeToLive(_) => Rpc::LeaseTimeToLive,
             _ => Rpc::KvTxn,
         };
-        Need::of(rpc, matches!(self, Self::SerializableGet(_)))
+        Requirement::of(rpc, matches!(self, Self::SerializableGet(_)))
     }
 }
 

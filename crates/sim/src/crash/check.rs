@@ -141,7 +141,7 @@ impl ExpectedState {
         if let Some(corruption) = bolt::check(&view).first() {
             return Err(error_with_context("the database is damaged", corruption));
         }
-        if let Some(page) = bolt::misshapen_pages(&view).unwrap_or_default().first() {
+        if let Some(page) = bolt::malformed_pages(&view).unwrap_or_default().first() {
             return Err(error_with_context("etcd could panic on the database", page));
         }
         let applied = process.applier.applied_index();

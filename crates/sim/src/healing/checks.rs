@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cluster::{Member, hex};
 use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
-use replica::heal::{Loss, Obstacle, Refusal, Verdict};
+use replica::heal::{Blocker, HashCheckResult, HealRejection, Loss};
 
 use super::limits::ETCD_MEMBER_LIMITATION;
 use super::{corrupt_alarms, has_corrupt_record};
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    pub(super) fn handle_rejection(&mut self, node: usize, rejection: &Refusal) {
+    pub(super) fn handle_rejection(&mut self, node: usize, rejection: &HealRejection) {
         let is_expected = self.must_be_member(node);
         let healing = &mut self.nodes[node].healing;
         healing.is_rejected = true;
@@ -64,7 +64,9 @@ impl World {
     /// [`World::check_healer`] finds it.
     pub(super) fn release_snapshot(&mut self, node: usize, message: Message) {
         let Some((monitor, process)) = self.nodes[node].monitor() else { return };
-        if has_corrupt_record(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
+        if has_corrupt_record(&process.reader)
+            && monitor.last_result() == Some(HashCheckResult::Unknown)
+        {
             self.event_counts.insert(self.snapshot_limitation(), 1);
             let status = SnapshotStatus::Failure;
             return self.send_event(node, Event::SnapshotSent { to: message.to, status });
@@ -80,7 +82,7 @@ impl World {
     pub(super) fn check_healer(&mut self, node: usize) {
         let host = &self.nodes[node];
         let Some((monitor, process)) = host.monitor() else { return };
-        let is_confirmed = monitor.verdict() == Some(Verdict::Confirmed);
+        let is_confirmed = monitor.last_result() == Some(HashCheckResult::Confirmed);
         if self.has_operator_errors() {
             return self.record_replacement_progress(node, is_confirmed);
         }
@@ -161,7 +163,7 @@ impl World {
     /// snapshot.
     pub(crate) fn is_tied(&self) -> bool {
         let leader = self.leader().and_then(|leader| self.nodes[leader].monitor());
-        leader.is_some_and(|(monitor, _)| monitor.verdict() == Some(Verdict::Disputed))
+        leader.is_some_and(|(monitor, _)| monitor.last_result() == Some(HashCheckResult::Disputed))
     }
 
     /// Why the members need an operator, if they do. An etcd member reports no history, so it
@@ -169,8 +171,8 @@ impl World {
     fn known_limitation(&self) -> Option<&'static str> {
         let lacks_proof = |host: &Node| {
             let keeps_data = match host.monitor() {
-                Some((monitor, _)) => monitor.verdict() == Some(Verdict::Diverged),
-                None => host.blocker() == Some(Obstacle::OtherHistory),
+                Some((monitor, _)) => monitor.last_result() == Some(HashCheckResult::Diverged),
+                None => host.blocker() == Some(Blocker::OtherHistory),
             };
             keeps_data && host.has_silent_corruption()
         };

@@ -32,7 +32,7 @@ fn contains_corrupt_record(backend_reader: &backend::Reader) -> bool {
 impl Node {
     /// Whether its member has silent corruption, while it runs or waits for its startup recovery.
     pub(super) fn has_silent_corruption(&self) -> bool {
-        self.rows().is_some_and(|backend_reader| contains_corrupt_record(&backend_reader))
+        self.records().is_some_and(|backend_reader| contains_corrupt_record(&backend_reader))
     }
 }
 

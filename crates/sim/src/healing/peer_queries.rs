@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::{Cluster, Member};
 use replica::Event;
-use replica::heal::{self, Answer, Audit, PeerHash, Testimony, Witness};
+use replica::heal::{self, Answer, HashCheck, PeerHash, PeerReport, PeerResponses};
 
 use super::{HealingTask, url};
 use crate::plan::SECOND;
@@ -32,7 +32,7 @@ pub(super) struct QueryRound {
     /// The revisions of a hash check.
     revisions: Vec<i64>,
     /// What a hash check has found in its first round.
-    hash_check: Option<Audit>,
+    hash_check: Option<HashCheck>,
 }
 
 /// A member that dials a peer URL.
@@ -54,18 +54,18 @@ impl QueryRound {
 }
 
 impl Node {
-    pub(super) fn peer_report(&self) -> Option<Testimony> {
+    pub(super) fn peer_report(&self) -> Option<PeerReport> {
         let (monitor, process) = self.monitor()?;
-        Some(Testimony {
+        Some(PeerReport {
             index: process.applier.applied_index(),
-            history: process.history.as_ref()?.for_testimony(process.applier.cluster()),
+            history: process.history.as_ref()?.for_peer_report(process.applier.cluster()),
             is_sound: monitor.is_sound(),
             tables: process.applier.hash_tables(),
             repairs: true,
         })
     }
 
-    fn hash_report(&self, revisions: &[i64], is_current: bool) -> Option<Witness> {
+    fn hash_report(&self, revisions: &[i64], is_current: bool) -> Option<PeerResponses> {
         let reader = &self.process.as_ref()?.reader;
         let hash = |revision: &i64| match catch_panic(|| Ok(reader.hash_kv(*revision))).ok()? {
             Ok((hash, _)) => Some(PeerHash::Known(hash)),
@@ -74,7 +74,7 @@ impl Node {
             Err(_) => None,
         };
         let hashes = revisions.iter().map(hash).collect();
-        Some(Witness { is_current, testimony: self.peer_report(), hashes })
+        Some(PeerResponses { is_current, peer_report: self.peer_report(), hashes })
     }
 }
 
@@ -169,7 +169,9 @@ impl World {
             let compared_revision = copy_revision.or(recovery.revision_to_compare());
             let hash_report = compared_revision
                 .and_then(|revision| self.nodes[other].hash_report(&[revision], is_current));
-            responses.witnesses.extend(hash_report.map(|hash_report| (url(other), hash_report)));
+            responses
+                .peer_responses
+                .extend(hash_report.map(|hash_report| (url(other), hash_report)));
             let host = &self.nodes[other];
             if host.knows_of_failover() {
                 responses.superseded_urls.insert(url(other));
@@ -230,7 +232,7 @@ impl World {
     pub(super) fn continue_hash_check(&mut self, node: usize, query_round: QueryRound) {
         let is_current = query_round.responses.contains_key(&node);
         let local = self.nodes[node].peer_report().unwrap_or_default();
-        let hash_check = Some(Audit { is_current, own: local, ..Audit::default() });
+        let hash_check = Some(HashCheck { is_current, own: local, ..HashCheck::default() });
         let mut others = self.reachable(node);
         others.retain(|other| is_current && *other != node);
         self.start_query_round(
@@ -246,7 +248,11 @@ impl World {
         checked.unwrap_or_else(|panic| Err(format!("{panic:?}")))
     }
 
-    pub(super) fn hash_check(&mut self, node: usize, query_round: QueryRound) -> io::Result<Audit> {
+    pub(super) fn hash_check(
+        &mut self,
+        node: usize,
+        query_round: QueryRound,
+    ) -> io::Result<HashCheck> {
         let responders = self.live_responders(&query_round);
         let mut hash_check = query_round.hash_check.unwrap_or_default();
         let mut checked = self.check_database(node, &query_round.revisions);
@@ -269,7 +275,9 @@ impl World {
             {
                 let hash_report = self.nodes[other]
                     .hash_report(&query_round.revisions, responders.contains(&other));
-                hash_check.witnesses.extend(hash_report.map(|hash_report| (voter.id, hash_report)));
+                hash_check
+                    .peer_responses
+                    .extend(hash_report.map(|hash_report| (voter.id, hash_report)));
             }
         }
         Ok(hash_check)

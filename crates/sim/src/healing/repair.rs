@@ -3,7 +3,7 @@
 
 use std::io;
 
-use backend::Mender;
+use backend::PageRepairer;
 use bytes::Bytes;
 use platform::File;
 use replica::heal::{self, History, Step};
@@ -14,9 +14,9 @@ use crate::world::{Node, World};
 
 impl Node {
     /// A reader for the records that it serves to peers.
-    pub(super) fn rows(&self) -> Option<backend::Reader> {
+    pub(super) fn records(&self) -> Option<backend::Reader> {
         match &self.healing.task {
-            Some(HealingTask::Recovery { recovery, .. }) => recovery.rows(),
+            Some(HealingTask::Recovery { recovery, .. }) => recovery.records(),
             _ if self.simulates_etcd => None,
             _ => Some(self.process.as_ref()?.reader.backend().clone()),
         }
@@ -27,15 +27,15 @@ impl World {
     /// The URL and a backend reader of each peer that a node can reach.
     fn repair_sources(&self, node: usize) -> Vec<(String, backend::Reader)> {
         let others = self.reachable(node).into_iter().filter(|other| *other != node);
-        others.filter_map(|other| Some((url(other), self.nodes[other].rows()?))).collect()
+        others.filter_map(|other| Some((url(other), self.nodes[other].records()?))).collect()
     }
 
     /// Repairs the pages of a member that runs.
     pub(super) fn repair_running(&mut self, node: usize) -> io::Result<()> {
-        let Some(backend_reader) = self.nodes[node].rows() else { return Ok(()) };
-        let mut repairer = Mender::new(bolt::ReadTx::clone(&backend_reader.snapshot()));
+        let Some(backend_reader) = self.nodes[node].records() else { return Ok(()) };
+        let mut repairer = PageRepairer::new(bolt::ReadTx::clone(&backend_reader.snapshot()));
         for (_, source_peer) in self.repair_sources(node) {
-            let repaired = repairer.mend(|query| Some(source_peer.rows_for(&query)));
+            let repaired = repairer.repair(|query| Some(source_peer.rows_for(&query)));
             self.record_repaired_pages(node, repaired.map_err(io::Error::other)?.len());
         }
         Ok(())
@@ -48,7 +48,7 @@ impl World {
         else {
             return Ok(());
         };
-        let repaired = recovery.mend(|url, query| {
+        let repaired = recovery.repair(|url, query| {
             source_peers
                 .iter()
                 .find(|(at, _)| at == url)
@@ -74,7 +74,7 @@ impl World {
     ) -> io::Result<Step> {
         let source_peer = self.reachable(node).into_iter().find(|other| url(*other) == from);
         let file = source_peer
-            .and_then(|source_peer| self.nodes[source_peer].rows())
+            .and_then(|source_peer| self.nodes[source_peer].records())
             .map(|backend_reader| backend_reader.snapshot());
         let revision = file.as_deref().and_then(heal::revision_to_compare);
         let database = file.and_then(|file| {

@@ -110,7 +110,7 @@ impl World {
         let others = live_peers.iter().filter(votes).count();
         let voters = cluster.voters().count();
         // A member with a diverged history cannot form a quorum with them.
-        if loss == Loss::Damage
+        if loss == Loss::Corruption
             && self.is_voter(node)
             && others <= voters / 2
             && others + 1 > voters / 2

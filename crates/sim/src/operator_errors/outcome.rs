@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use replica::heal::Obstacle;
+use replica::heal::Blocker;
 
 use super::safety::SafetyEvidence;
 use super::volume;
@@ -388,10 +388,10 @@ impl World {
                 candidate.deployment.has_lost_recovery_journal
             }),
             nodes_without_learner_slot: nodes_that(|candidate| {
-                matches!(candidate.blocker(), Some(Obstacle::NoRoom(_)))
+                matches!(candidate.blocker(), Some(Blocker::NoRoom(_)))
             }),
             nodes_awaiting_proof: nodes_that(|candidate| {
-                candidate.blocker() == Some(Obstacle::Unproven)
+                candidate.blocker() == Some(Blocker::Unproven)
             }),
             is_tied: self.is_tied(),
             applied_conf_changes: self.operator.applied_conf_changes.clone(),

@@ -8,9 +8,9 @@ use std::time::Duration;
 use apply::{Applier, DefragSlots};
 use cluster::{Cluster, Member};
 use platform::{Layered, MemDisk};
-use replica::boot::{self, Beginning};
+use replica::boot::{self, FirstStart};
 use replica::heal::{Files, Start};
-use replica::lazy::{Untold, Unwritten};
+use replica::lazy::{ApplyNotifications, DeferredCommit};
 use replica::origin::Origin;
 use replica::{LogWriter, Replica, TimeLimits};
 
@@ -146,7 +146,7 @@ impl Process {
         let id = loaded.member_id;
         let boot::Storage { mut backend, mut committer, mut log, snapshotter, wal_dir, .. } =
             loaded.storage;
-        committer.seal(&mut backend, |_| ()).map_err(disk_error)?;
+        committer.add_checksums(&mut backend, |_| ()).map_err(disk_error)?;
         let (applier, hub) = Applier::restore(
             backend,
             apply_options(id, &identity.name, settings, seed),
@@ -187,10 +187,10 @@ impl Process {
             findings,
             checked_records: invariants::CheckedRecords::default(),
             replica,
-            unreported_results: Untold::new(request_id::new(id, SERVER_REACTOR, 0)),
+            unreported_results: ApplyNotifications::new(request_id::new(id, SERVER_REACTOR, 0)),
             published_index: 0,
             awaits_applied: true,
-            unpersisted_entries: Unwritten::default(),
+            unpersisted_entries: DeferredCommit::default(),
             deferred_scans: VecDeque::new(),
             applier,
             is_slow_leader_check_scheduled: false,
@@ -213,7 +213,7 @@ impl Process {
             events: VecDeque::new(),
             disk_queue: VecDeque::new(),
             inputs: VecDeque::new(),
-            intake: apply::Intake::default(),
+            intake: apply::ApplyQueue::default(),
             commit_inputs: VecDeque::new(),
             watch: VecDeque::new(),
         })
@@ -258,10 +258,10 @@ fn load(
     let wal::Metadata { node_id, cluster_id } = opened.logged_ids.unwrap_or(identity.metadata);
     let initial = Cluster::from_members(cluster_id, identity.initial_members.clone());
     let from_flags = || match initial.member(node_id) {
-        Some(_) => Beginning::found(&initial, node_id),
-        None => Beginning::join(&initial, node_id),
+        Some(_) => FirstStart::found(&initial, node_id),
+        None => FirstStart::join(&initial, node_id),
     };
-    opened.begin(Beginning::admitted(start).unwrap_or_else(from_flags), start).map_err(failed)
+    opened.begin(FirstStart::admitted(start).unwrap_or_else(from_flags), start).map_err(failed)
 }
 
 fn apply_options(id: u64, name: &str, settings: &Settings, seed: u64) -> apply::Options {

@@ -45,7 +45,7 @@ impl Process {
         self.check_expiries(&effects[flushed..], now, observer);
         self.awaits_applied = self.replica.awaits_applied();
         if let Some(history) = &mut self.history {
-            history.set_opening(self.replica.opening());
+            history.set_term_start(self.replica.term_start());
         }
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))
     }

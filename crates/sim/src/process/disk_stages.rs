@@ -140,7 +140,7 @@ impl Process {
                         .map_err(disk_error)?;
                     let options = self.applier.backend().options().clone();
                     let mut backend = self.committer.install(&path, options).map_err(disk_error)?;
-                    self.committer.seal(&mut backend, |_| ()).map_err(disk_error)?;
+                    self.committer.add_checksums(&mut backend, |_| ()).map_err(disk_error)?;
                     Input::Installed(backend)
                 }
             };

@@ -5,7 +5,7 @@ use std::path::Path;
 use backend::Bucket;
 use crc32c::crc32c_append;
 use platform::{MemDisk, Survival};
-use replica::invariants::{Directory, Finding, check_directory, check_rows_from};
+use replica::invariants::{Directory, Finding, check_directory, check_records_from};
 
 use super::Process;
 use crate::observer::Observer;
@@ -24,16 +24,16 @@ impl CheckedRecords {
     /// Checks the new records. Corrupted pages were injected by the simulator, and the member has
     /// to detect them itself.
     pub(super) fn check(&mut self, file: &bolt::ReadTx) -> Vec<Finding> {
-        let knew_of_corruption = file.has_met_damage();
+        let knew_of_corruption = file.has_met_corruption();
         let before = std::mem::replace(self, Self::of(file).unwrap_or_default());
         let starts = Bucket::ALL.map(|bucket| match bucket {
             Bucket::Key => Some(&before.last_revision[..]),
             _ if before.checksums[bucket as usize] == self.checksums[bucket as usize] => None,
             _ => Some(&[][..]),
         });
-        let mut findings = check_rows_from(file, &starts);
+        let mut findings = check_records_from(file, &starts);
         if !knew_of_corruption {
-            file.forget_damage();
+            file.forget_corruption();
         }
         findings.retain(|finding| !matches!(finding, Finding::Unreadable(_)));
         findings

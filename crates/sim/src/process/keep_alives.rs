@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::internal::InternalRequestRef;
 use apply::LeaseChange;
-use replica::{Effect, Event, LeaseQuestion};
+use replica::{Effect, Event, LeaseRequest};
 
 use super::Process;
 use crate::observer::Observer;
@@ -21,7 +21,7 @@ pub(super) struct KeepAlives {
 
 impl KeepAlives {
     pub(super) fn record(&mut self, event: &Event, now: Duration) {
-        if let Event::Lease { question: LeaseQuestion::Renew(id), .. } = event {
+        if let Event::Lease { question: LeaseRequest::Renew(id), .. } = event {
             self.received_at.insert(*id, now);
         }
     }

@@ -1,5 +1,5 @@
 //! What a process with `--auto-free-retention` does about its disk and its defragmentation slots.
-//! [`Reserve`] and [`apply::DefragSlots`] decide.
+//! [`Ballast`] and [`apply::DefragSlots`] decide.
 //!
 //! A stage cannot block in the middle of a write. So a write that must wait for disk space
 //! overcommits the disk, and its stage then stalls and withholds its results until the space is
@@ -14,7 +14,7 @@ use std::time::Duration;
 use api::etcdserverpb::AlarmType;
 use apply::{Command, DefragNeed, DiskSpace, Input, SlotAnswer, SlotReport, SlotStep};
 use platform::{Call, Layer, Layered, MemDisk};
-use replica::{Event, Recourse, Reserve};
+use replica::{Ballast, DiskFullAction, Event};
 
 use super::boot::files_on;
 use super::{Exit, Process, Stage, disk_error};
@@ -32,7 +32,7 @@ pub(super) struct DiskGuard(Arc<Mutex<Option<DiskGuardState>>>);
 #[derive(Debug)]
 struct DiskGuardState {
     disk: MemDisk,
-    reserve: Reserve<MemDisk>,
+    reserve: Ballast<MemDisk>,
     /// The time and the WAL's snapshot index when the running stage started.
     now: Duration,
     snapshot_index: u64,
@@ -77,13 +77,13 @@ impl Layer for DiskGuard {
         }
         let action =
             state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.snapshot_index);
-        if action == Recourse::Wait {
+        if action == DiskFullAction::Wait {
             if state.overcommit.is_none() {
                 state.overcommit = Some((path.to_owned(), state.disk.capacity()));
             }
             state.disk.set_capacity(Some(state.disk.used() + (OVERCOMMIT_BYTES << failures)));
         }
-        action != Recourse::Fail
+        action != DiskFullAction::Fail
     }
 }
 
@@ -109,7 +109,7 @@ impl Process {
             let timeout = self.settings.timeouts().request();
             *state = Some(DiskGuardState {
                 disk: self.disk.clone(),
-                reserve: Reserve::new(files, self.settings.segment_bytes, timeout),
+                reserve: Ballast::new(files, self.settings.segment_bytes, timeout),
                 now: Duration::ZERO,
                 snapshot_index: 0,
                 is_log_short: false,
@@ -190,10 +190,10 @@ impl Process {
             }
             let waited = now - write.since;
             let snapshot_index = self.log.log.snapshot_index();
-            let action = self.disk_guard.lock().as_mut().map_or(Recourse::Fail, |state| {
+            let action = self.disk_guard.lock().as_mut().map_or(DiskFullAction::Fail, |state| {
                 state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, snapshot_index)
             });
-            if action == Recourse::Fail {
+            if action == DiskFullAction::Fail {
                 return Err(disk_error(format!("no room for {}", write.path.display())));
             }
             self.blocked_writes.push(write);

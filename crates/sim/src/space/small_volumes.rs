@@ -179,7 +179,8 @@ impl ScenarioRun<'_> {
         if is_correct || !self.is_passing() {
             return;
         }
-        let spaces: Vec<_> = self.processes().map(|process| process.applier.room()).collect();
+        let spaces: Vec<_> =
+            self.processes().map(|process| process.applier.space_usage()).collect();
         let state = self.world.describe();
         let description =
             format!("the members {description}: {:?}; {spaces:?}; {state}", self.disks);
@@ -260,7 +261,7 @@ impl ScenarioRun<'_> {
             let leader =
                 run.world.leader().and_then(|index| run.world.nodes[index].process.as_deref());
             leader.is_some_and(|leader| {
-                let threshold = Some(leader.applier.room().in_use + 2 * SEGMENT);
+                let threshold = Some(leader.applier.space_usage().in_use + 2 * SEGMENT);
                 disk_limit(leader) != Some(0)
                     || run.processes().all(|process| disk_limit(process) < threshold)
             })
@@ -268,7 +269,8 @@ impl ScenarioRun<'_> {
         // In a multi-member cluster, a member may retain its WAL for a peer that is receiving a
         // snapshot.
         self.retry_until("keep an old log on a short disk", |run| {
-            let mut disks = run.processes().filter_map(|process| process.applier.room().disk);
+            let mut disks =
+                run.processes().filter_map(|process| process.applier.space_usage().disk);
             run.disks.len() > 1 || disks.all(|disk| !disk.is_log_short() || disk.segments <= 2)
         });
         let outcome = self.read();

@@ -9,8 +9,8 @@ use api::key_value::KeyValueRef;
 use api::range::prefix_end;
 use api::service::Rpc;
 use bytes::Bytes;
-use cluster::standby::{Need, Passage};
-use mvcc::quota::{Claim, Place, Rules, Sharing, Usage, Verdict, puts};
+use cluster::standby::{FilterDecision, Requirement};
+use mvcc::quota::{QueuePosition, QuotaDecision, QuotaReservation, Rules, Sharing, Usage, puts};
 use mvcc::{RangeArgs, Reader};
 use pb::request_op::Request;
 use prost::Message as _;
@@ -42,7 +42,7 @@ const BURST: u64 = 6;
 struct QueuedWrite {
     node: usize,
     incarnation: u64,
-    queue_slot: Place,
+    queue_slot: QueuePosition,
     request: Request,
 }
 
@@ -84,9 +84,14 @@ fn reader_of(world: &World, node: usize) -> Option<Reader> {
 }
 
 /// Returns whether the member has admitted the request.
-fn send(world: &mut World, node: usize, op: OpRef<'_>, reservation: Option<Claim>) -> bool {
+fn send(
+    world: &mut World,
+    node: usize,
+    op: OpRef<'_>,
+    reservation: Option<QuotaReservation>,
+) -> bool {
     let id = world.next_request_id(node);
-    world.check_gate(node, Need::of(Rpc::KvTxn, false)) == Passage::Now
+    world.check_gate(node, Requirement::of(Rpc::KvTxn, false)) == FilterDecision::Now
         && world.admit_request(node, id, op, reservation)
 }
 
@@ -235,7 +240,7 @@ impl Tenants {
         world: &mut World,
         node: usize,
         request: Request,
-        queue_slot: Option<Place>,
+        queue_slot: Option<QueuePosition>,
         forbidden_key: Option<&[u8]>,
     ) -> bool {
         let Some(process) = &world.nodes[node].process else { return false };
@@ -252,16 +257,16 @@ impl Tenants {
         };
         let decision = match reader.has_quotas() {
             true => reader.admit(&puts, queue_slot, sharing, check_write),
-            false => Ok(Verdict::Go(None)),
+            false => Ok(QuotaDecision::Go(None)),
         };
         match (decision, request) {
-            (Ok(Verdict::Go(reservation)), Request::RequestPut(put)) if is_within_quota => {
+            (Ok(QuotaDecision::Go(reservation)), Request::RequestPut(put)) if is_within_quota => {
                 return send(world, node, OpRef::Put(&put.encode_to_vec()), reservation);
             }
-            (Ok(Verdict::Go(reservation)), Request::RequestTxn(txn)) if is_within_quota => {
+            (Ok(QuotaDecision::Go(reservation)), Request::RequestTxn(txn)) if is_within_quota => {
                 return send(world, node, OpRef::Txn(&txn.encode_to_vec()), reservation);
             }
-            (Ok(Verdict::Wait(queue_slot)), request)
+            (Ok(QuotaDecision::Wait(queue_slot)), request)
                 if is_within_quota && forbidden_key.is_none() =>
             {
                 self.queued_writes.push(QueuedWrite {

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use backend::{Bucket, CONSISTENT_INDEX_KEY};
-use cluster::standby::relocation::{Step, View};
 use cluster::standby::succession::succeeds;
-use cluster::standby::takeover::{self, Plan, Takeover};
-use cluster::standby::{Passage, Refusal, Report, Seat};
+use cluster::standby::switchover::{Step, View};
+use cluster::standby::takeover::{self, Failover, Plan};
+use cluster::standby::{FailoverRejection, FilterDecision, MemberEntry, Report};
 use cluster::{Cluster, is_majority};
 use replica::standby::StandbyFiles;
 
@@ -31,10 +31,10 @@ struct Position {
 }
 
 /// The applied index and the revision of a database.
-fn position(rows: &backend::Reader) -> Option<Position> {
-    let index = rows.get(Bucket::Meta, CONSISTENT_INDEX_KEY).ok()??;
+fn position(records: &backend::Reader) -> Option<Position> {
+    let index = records.get(Bucket::Meta, CONSISTENT_INDEX_KEY).ok()??;
     let index = u64::from_be_bytes(*index.first_chunk()?);
-    Some(Position { index, revision: mvcc::stored_revision(rows).ok()?.max(1) })
+    Some(Position { index, revision: mvcc::stored_revision(records).ok()?.max(1) })
 }
 
 impl World {
@@ -92,7 +92,8 @@ impl World {
     /// NOSPACE, and that a removed voter has not come back by itself.
     pub(super) fn check_member(&mut self, node: usize) {
         let now = self.clock(node);
-        let leader_timeout = self.plan.settings.timeouts().lookout().silence.as_nanos() as u64;
+        let leader_timeout =
+            self.plan.settings.timeouts().failover_detector().silence.as_nanos() as u64;
         let Some((failover, process)) = self.nodes[node].failover_mut() else { return };
         let is_standby = failover.lag.is_some() && process.applier.cluster().is_local_learner();
         failover.polls_without_message +=
@@ -133,9 +134,9 @@ impl World {
         &mut self,
         node: usize,
         max_staleness: Duration,
-        decision: Passage,
+        decision: FilterDecision,
     ) {
-        if matches!(decision, Passage::Denied(_)) {
+        if matches!(decision, FilterDecision::Denied(_)) {
             return self.count_event("request rejected by a standby");
         }
         self.count_event("request served by a standby");
@@ -144,7 +145,7 @@ impl World {
             format!("m{node} knows of a takeover, and serves a call")
         });
         let is_fresh_enough =
-            decision == Passage::AfterRead || self.is_fresher_than(node, max_staleness);
+            decision == FilterDecision::AfterRead || self.is_fresher_than(node, max_staleness);
         self.require(is_fresh_enough, || {
             format!("m{node} serves a call with keys or users beyond its bound")
         });
@@ -223,7 +224,7 @@ impl World {
             view.current.iter().filter_map(|listing| self.node_of_id(listing.id)).collect();
         self.check_member_lists("a move takes a step", &current);
         let is_caught_up =
-            |member: &Seat| self.has_applied_until(node_of_member(member), started_at);
+            |member: &MemberEntry| self.has_applied_until(node_of_member(member), started_at);
         let leader = view.current.iter().filter(|listing| listing.id == view.leader);
         let voters = leader.flat_map(|listing| &listing.members).filter(|member| match step {
             Step::Promote(promoted) if promoted == *member => true,
@@ -314,13 +315,13 @@ impl World {
     }
 
     /// Counts a rejection. If it advises abandoning a cluster, that cluster must never have served.
-    pub(super) fn record_rejection(&mut self, actor: &str, rejection: &Refusal) {
+    pub(super) fn record_rejection(&mut self, actor: &str, rejection: &FailoverRejection) {
         self.trace.log(self.now, || format!("{actor} refuses: {rejection}"));
         self.count_event(match rejection {
-            Refusal::Answers(_) => "rejected: a member responds",
-            Refusal::Forgotten(_) => "rejected: a standby is omitted",
-            Refusal::Overtaken(_) => "rejected: another failover",
-            Refusal::Alarm => "rejected: an alarm is raised",
+            FailoverRejection::Answers(_) => "rejected: a member responds",
+            FailoverRejection::Forgotten(_) => "rejected: a standby is omitted",
+            FailoverRejection::Overtaken(_) => "rejected: another failover",
+            FailoverRejection::Alarm => "rejected: an alarm is raised",
             _ if rejection.holds_move_up() => "switchover blocked",
             _ => "rejected for another reason",
         });
@@ -341,12 +342,12 @@ impl World {
         let disk = &self.nodes[node].disk;
         let quarantine_dir = StandbyFiles(self.nodes[node].files()).aside(plan);
         let has_wal = wal::exists(disk, &quarantine_dir.join("wal")).unwrap_or(false);
-        let rows = bolt::open_read_only(disk, &quarantine_dir.join("snap/db"))
+        let records = bolt::open_read_only(disk, &quarantine_dir.join("snap/db"))
             .ok()
             .map(backend::Reader::of_file);
-        let old = rows.as_ref().and_then(position);
+        let old = records.as_ref().and_then(position);
         let old = old.filter(|old| has_wal && old.index > 0 && old.revision < plan.new_revision);
-        let (Some(rows), Some(Position { index, revision })) = (rows, old) else {
+        let (Some(records), Some(Position { index, revision })) = (records, old) else {
             return self.observer.violation(format!("m{node} has not kept its old files"));
         };
         if process.id != plan.source {
@@ -364,8 +365,9 @@ impl World {
         self.require(is_complete, || {
             format!("m{node} has not kept the keys of revision {}", plan.kept_revision)
         });
-        let keeps =
-            |id: i64| rows.get(Bucket::Lease, &id.to_be_bytes()).is_ok_and(|lease| lease.is_some());
+        let keeps = |id: i64| {
+            records.get(Bucket::Lease, &id.to_be_bytes()).is_ok_and(|lease| lease.is_some())
+        };
         let client_view = self.clients.view_after_failover(&observer, keeps);
         self.add_cluster(plan.cluster_id, observer, client_view);
         for member in plan.left_behind.iter().filter(|member| !member.is_learner) {
@@ -383,9 +385,9 @@ impl World {
     pub(super) fn announce_endpoints(
         &mut self,
         endpoints: &[usize],
-        failover_command: Option<&Takeover>,
+        failover_command: Option<&Failover>,
     ) {
-        let plan = failover_command.map(Takeover::plan);
+        let plan = failover_command.map(Failover::plan);
         let cluster_id = plan.map_or(self.cluster_id, |plan| plan.cluster_id);
         self.trace.log(self.now, || {
             format!("the clients are told to use {endpoints:?} of {cluster_id:x}")

@@ -1,10 +1,13 @@
 //! The commands of `etcdctl standby`. Time passes while they run, and the operator confirms every
 //! prompt.
 
-use cluster::standby::lost::{Verdict, Witness};
-use cluster::standby::relocation::{self, Move, View};
-use cluster::standby::takeover::{Loss, Step, Takeover};
-use cluster::standby::{Concern, Heard, Listing, Need, Passage, Refusal, Seat, Survey};
+use cluster::standby::lost::{LostWrites, OldMember};
+use cluster::standby::switchover::{self, Switchover, View};
+use cluster::standby::takeover::{Failover, Loss, Step};
+use cluster::standby::{
+    ClusterStatus, Concern, FailoverRejection, FilterDecision, Listing, MemberEntry, ProbeResponse,
+    Requirement,
+};
 use raft::ConfChangeType;
 use replica::Event;
 
@@ -36,7 +39,7 @@ pub(super) struct Recipient {
 #[derive(Debug, Default)]
 pub(super) struct FailoverCommand {
     flags: CommandFlags,
-    takeover: Option<Takeover>,
+    takeover: Option<Failover>,
     /// What the operator has confirmed.
     confirmed_losses: Vec<Loss>,
     /// The member that gets the plan in the next step.
@@ -74,7 +77,7 @@ impl World {
         Some(Listing::new(process.id, process.applier.cluster()))
     }
 
-    fn query_status(&mut self, endpoints: &[usize]) -> Survey {
+    fn query_status(&mut self, endpoints: &[usize]) -> ClusterStatus {
         let mut pending_reports = Vec::new();
         for &node in endpoints {
             if let Some(listing) = self.listing(node)
@@ -88,13 +91,16 @@ impl World {
         });
         let reports: Vec<_> =
             pending_reports.into_iter().filter_map(|pending| self.finish_report(pending)).collect();
-        let mut status =
-            Survey { gaps: endpoints.len() - reports.len(), reports, ..Survey::default() };
+        let mut status = ClusterStatus {
+            gaps: endpoints.len() - reports.len(),
+            reports,
+            ..ClusterStatus::default()
+        };
         for url in
             status.urls_to_ask().into_iter().filter(|url| self.responds_to_operator(node_at(url)))
         {
             let ids = self.nodes[node_at(&url)].identity.metadata;
-            status.heard.push(Heard {
+            status.probes.push(ProbeResponse {
                 url,
                 member_id: Some(ids.node_id),
                 cluster_id: Some(ids.cluster_id),
@@ -146,10 +152,10 @@ impl World {
             let ids = process.applier.cluster().members().map(|member| member.id);
             let members = if self.has_succeeded(read) { Some(ids.collect()) } else { None };
             let revision = process.reader.current_revision();
-            Some(Witness { name: format!("m{}", read.node), revision, members })
+            Some(OldMember { name: format!("m{}", read.node), revision, members })
         };
-        let peer_reports: Vec<Witness> = reads.iter().filter_map(peer_report).collect();
-        let Some(result) = Verdict::new(&peer_reports, plan.kept_revision, Some(plan.source))
+        let peer_reports: Vec<OldMember> = reads.iter().filter_map(peer_report).collect();
+        let Some(result) = LostWrites::new(&peer_reports, plan.kept_revision, Some(plan.source))
         else {
             return;
         };
@@ -159,7 +165,7 @@ impl World {
         } else {
             "lost is inconclusive"
         });
-        let last = peer_reports[result.witness].revision;
+        let last = peer_reports[result.old_member].revision;
         if result.is_proved && last < written {
             self.observer.violation(format!(
                 "lost claims that no write follows revision {last}, but there is {written}"
@@ -172,21 +178,25 @@ impl World {
         &mut self,
         flags: &CommandFlags,
         steps: u64,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, FailoverRejection> {
         self.trace.log(self.now, || format!("COMMAND move with {flags:?}"));
         self.advance_switchover(flags, steps)
             .inspect_err(|rejection| self.record_rejection("move", rejection))
     }
 
-    fn advance_switchover(&mut self, flags: &CommandFlags, steps: u64) -> Result<bool, Refusal> {
+    fn advance_switchover(
+        &mut self,
+        flags: &CommandFlags,
+        steps: u64,
+    ) -> Result<bool, FailoverRejection> {
         let mut status = self.query_status(&flags.endpoints);
-        let mut plan = Move::new(&status, &flags.without, true)?;
+        let mut plan = Switchover::new(&status, &flags.without, true)?;
         for _ in 0..steps {
             let (view, started_at) = self.view(&plan.participants(&status));
             match plan.next_step(&status, &view) {
                 // As in etcd, the last of two voters may forget the removal of the other if its
                 // power fails.
-                Ok(Some(relocation::Step::Remove(_)))
+                Ok(Some(switchover::Step::Remove(_)))
                     if self.faults_enabled && plan.staying.len() == 1 =>
                 {
                     break;
@@ -214,8 +224,8 @@ impl World {
 
     /// Also returns when the reads started. Waiting for a failing member makes the other responses
     /// stale, so those members are queried again.
-    fn view(&mut self, members: &[Seat]) -> (View, u64) {
-        let is_present = |member: &&Seat| {
+    fn view(&mut self, members: &[MemberEntry]) -> (View, u64) {
+        let is_present = |member: &&MemberEntry| {
             self.nodes[node_of_member(member)].identity.metadata.node_id == member.id
         };
         let mut nodes: Vec<usize> = members.iter().filter(is_present).map(node_of_member).collect();
@@ -223,7 +233,8 @@ impl World {
             let started_at = self.now;
             let reads = self.read_at(nodes);
             let serves = |node| {
-                self.gate(node).is_some_and(|gate| gate.judge(Need::Service) == Passage::Now)
+                self.gate(node)
+                    .is_some_and(|gate| gate.judge(Requirement::Service) == FilterDecision::Now)
             };
             nodes = reads
                 .iter()
@@ -243,16 +254,16 @@ impl World {
         }
     }
 
-    fn execute_switchover_step(&mut self, step: &relocation::Step, view: &View) {
+    fn execute_switchover_step(&mut self, step: &switchover::Step, view: &View) {
         let Some(leader) = self.node_of_id(view.leader) else { return };
         match step {
-            relocation::Step::Announce(announcement, ids) => {
+            switchover::Step::Announce(announcement, ids) => {
                 for member in announcement.staying.iter().filter(|member| ids.contains(&member.id))
                 {
                     self.announce(node_of_member(member), announcement);
                 }
             }
-            relocation::Step::Promote(member) => {
+            switchover::Step::Promote(member) => {
                 // Rolling back a voter's Raft log violates the assumptions of Raft.
                 self.nodes[node_of_member(member)]
                     .standby
@@ -265,10 +276,10 @@ impl World {
                     cluster::promote_context(member.id),
                 );
             }
-            relocation::Step::Lead(member) => {
+            switchover::Step::Lead(member) => {
                 self.send_event(leader, Event::TransferLeader(member.id))
             }
-            relocation::Step::Remove(member) => {
+            switchover::Step::Remove(member) => {
                 let change = cluster::removal(member.id, true);
                 if self.propose_change(leader, change.change_type, change.node_id, change.context) {
                     self.disaster_recovery.permanently_removed.insert(
@@ -293,7 +304,7 @@ impl World {
         &mut self,
         flags: &CommandFlags,
         steps: u64,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, FailoverRejection> {
         let mut command = FailoverCommand::new(flags);
         (0..steps)
             .map(|_| self.step_failover(&mut command))
@@ -302,7 +313,10 @@ impl World {
     }
 
     /// Decides what to do next, or gives the plan to the member that the last step has chosen.
-    pub(super) fn step_failover(&mut self, command: &mut FailoverCommand) -> Result<bool, Refusal> {
+    pub(super) fn step_failover(
+        &mut self,
+        command: &mut FailoverCommand,
+    ) -> Result<bool, FailoverRejection> {
         if let Some(failover_command) = &command.takeover {
             if let Some(Recipient { node, .. }) = command.next_recipient {
                 self.offer(node, failover_command.plan());
@@ -327,7 +341,10 @@ impl World {
             .inspect_err(|rejection| self.record_rejection("takeover", rejection))
     }
 
-    fn advance_failover(&mut self, command: &mut FailoverCommand) -> Result<bool, Refusal> {
+    fn advance_failover(
+        &mut self,
+        command: &mut FailoverCommand,
+    ) -> Result<bool, FailoverRejection> {
         let FailoverCommand {
             flags,
             takeover: failover_command,
@@ -339,7 +356,7 @@ impl World {
         let status = self.query_status(&flags.endpoints);
         if failover_command.is_none()
             && failover_command
-                .insert(Takeover::begin(&status, &flags.without, self.now)?)
+                .insert(Failover::begin(&status, &flags.without, self.now)?)
                 .is_founded()
         {
             self.record("resumed failover");
@@ -373,7 +390,7 @@ impl World {
 }
 
 /// Formats the status reports as one line of the trace.
-fn describe(status: &Survey) -> String {
+fn describe(status: &ClusterStatus) -> String {
     let reports = status.reports.iter().map(|report| {
         let members = report.members.iter().map(|member| (member.to_string(), member.is_learner, member.contact));
         format!(
@@ -388,6 +405,6 @@ fn describe(status: &Survey) -> String {
             members.collect::<Vec<_>>()
         )
     });
-    let responders: Vec<&String> = status.heard.iter().map(|responder| &responder.url).collect();
+    let responders: Vec<&String> = status.probes.iter().map(|responder| &responder.url).collect();
     format!("survey: {}{} gaps; heard {responders:?}", reports.collect::<String>(), status.gaps)
 }

@@ -2,7 +2,7 @@
 //! decision on a failover plan.
 
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Contact, Listing, Report, Seat};
+use cluster::standby::{Announcement, Contact, Listing, MemberEntry, Report};
 use replica::standby::StandbyFiles;
 
 use super::member::{FAILOVER_TOKEN, LinearizableRead};
@@ -49,7 +49,7 @@ impl World {
         is_ready && self.responds_to_operator(node)
     }
 
-    pub(super) fn start_report(&mut self, node: usize, members: Vec<Seat>) -> PendingReport {
+    pub(super) fn start_report(&mut self, node: usize, members: Vec<MemberEntry>) -> PendingReport {
         let mut report = Box::new(Report { members, ..Report::default() });
         self.query_members(node, &mut report);
         PendingReport { read: self.start_read(node), report }
@@ -58,7 +58,7 @@ impl World {
     /// Queries the members in a report that have not responded yet.
     fn query_members(&self, node: usize, report: &mut Report) {
         let reachable = self.reachable(node);
-        let is_due = |member: &&mut Seat| {
+        let is_due = |member: &&mut MemberEntry| {
             member.contact == Contact::Silent && reachable.contains(&node_of_member(member))
         };
         for member in report.members.iter_mut().filter(is_due) {
@@ -93,7 +93,8 @@ impl World {
         let (failover, process) = host.failover()?;
         self.query_members(read.node, &mut report);
         let has_quorum = failover.has_started && self.has_succeeded(&read);
-        let space_check = if has_quorum { Ok(()) } else { StandbyFiles(host.files()).check_room() };
+        let space_check =
+            if has_quorum { Ok(()) } else { StandbyFiles(host.files()).check_space() };
         Some(Report {
             id: process.id,
             cluster_id: self.cluster_of(read.node),

@@ -6,7 +6,10 @@ use std::time::Duration;
 use cluster::Member;
 use cluster::standby::succession::Successor;
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Gate, Lag, Lookout, Need, Passage, Question, Sighting};
+use cluster::standby::{
+    FailoverDetector, FilterDecision, Lag, MembersRequest, MembersResponse, RequestFilter,
+    Requirement,
+};
 use replica::Event;
 use replica::standby::StandbyFiles;
 
@@ -31,7 +34,7 @@ const TIMESTAMP_TOKEN: u64 = 2;
 /// The failover detection and lag tracking of a process. `Duration`s are times on its own clock.
 #[derive(Debug)]
 pub(crate) struct FailoverState {
-    pub(super) detector: Lookout,
+    pub(super) detector: FailoverDetector,
     /// The successor cluster that is recorded in its data directory.
     stored_successor: Option<Successor>,
     is_superseded: bool,
@@ -92,7 +95,7 @@ impl World {
     /// Sets up failover detection and lag tracking for a process that has just started.
     pub(crate) fn init_failover_state(&mut self, node: usize) {
         let now = self.clock(node);
-        let limits = self.plan.settings.timeouts().lookout();
+        let limits = self.plan.settings.timeouts().failover_detector();
         let host = &mut self.nodes[node];
         let files = StandbyFiles(host.files());
         let Some(process) = &mut host.process else { return };
@@ -100,7 +103,8 @@ impl World {
         let stored = files.successor(self.cluster_id);
         let age = files.age(Duration::from_nanos(self.now), now);
         let is_removed = process.applier.cluster().is_removed(process.id);
-        let mut detector = Lookout::new(host.standby.is_enabled(), limits, stored.clone(), now);
+        let mut detector =
+            FailoverDetector::new(host.standby.is_enabled(), limits, stored.clone(), now);
         detector.on_announcement(files.announcement(self.cluster_id));
         host.standby.failover = Some(FailoverState {
             detector,
@@ -171,7 +175,7 @@ impl World {
         &mut self,
         node: usize,
         incarnation: u64,
-        response: Box<(Question, Option<Sighting>)>,
+        response: Box<(MembersRequest, Option<MembersResponse>)>,
     ) {
         match self.remaining_suspension(node, incarnation) {
             None => {}
@@ -181,7 +185,11 @@ impl World {
     }
 
     /// Passes a response, if any, to failover detection, sends its queries, and acts on the result.
-    fn detect_failover(&mut self, node: usize, response: Option<(Question, Option<Sighting>)>) {
+    fn detect_failover(
+        &mut self,
+        node: usize,
+        response: Option<(MembersRequest, Option<MembersResponse>)>,
+    ) {
         if self.nodes[node].simulates_etcd {
             return;
         }
@@ -217,7 +225,7 @@ impl World {
             let responder = if is_reached { self.nodes[other].failover() } else { None };
             let peer_status = responder.map(|(failover, process)| {
                 let cluster = process.applier.cluster().clone();
-                Sighting { cluster, successor: failover.detector.successor_id() }
+                MembersResponse { cluster, successor: failover.detector.successor_id() }
             });
             let limit = query.limit.as_nanos() as u64;
             let delay = if is_reached { self.net.quality.max_delay.min(limit) } else { limit };
@@ -342,9 +350,9 @@ impl World {
     }
 
     /// The gate that decides which requests a member serves; `None` in runs without standbys.
-    pub(crate) fn gate(&self, node: usize) -> Option<Gate> {
+    pub(crate) fn gate(&self, node: usize) -> Option<RequestFilter> {
         let (failover, process) = self.nodes[node].failover()?;
-        Some(Gate {
+        Some(RequestFilter {
             lag: failover.lag,
             now: self.clock(node) - failover.local_start_time,
             is_superseded: failover.is_superseded,
@@ -355,8 +363,8 @@ impl World {
     }
 
     /// Passes a request through the gate, and checks the decision.
-    pub(crate) fn check_gate(&mut self, node: usize, need: Need) -> Passage {
-        let Some(gate) = self.gate(node) else { return Passage::Now };
+    pub(crate) fn check_gate(&mut self, node: usize, need: Requirement) -> FilterDecision {
+        let Some(gate) = self.gate(node) else { return FilterDecision::Now };
         let decision = gate.judge(need);
         if let Some(lag) = gate.lag
             && gate.is_learner

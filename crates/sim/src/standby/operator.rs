@@ -5,7 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::standby::Refusal;
+use cluster::standby::FailoverRejection;
 use cluster::{Member, hex, member_id};
 use raft::ConfChangeType;
 
@@ -263,7 +263,7 @@ impl ScenarioRun<'_> {
                     && !world.serves_standby_endpoint(node)
             });
             match run.world.run_failover(&run.flags, 16) {
-                Err(Refusal::HasQuorum) => {
+                Err(FailoverRejection::HasQuorum) => {
                     run.exclude_endpoints(|world, node| {
                         world.nodes[node].standby.loss.is_some() && !world.is_voter(node)
                     });
@@ -285,7 +285,9 @@ impl ScenarioRun<'_> {
                     });
                 }
                 Err(
-                    Refusal::InDoubt(names) | Refusal::NoMajority(names) | Refusal::Outdated(names),
+                    FailoverRejection::InDoubt(names)
+                    | FailoverRejection::NoMajority(names)
+                    | FailoverRejection::Outdated(names),
                 ) => {
                     run.exclude_endpoints(|world, node| {
                         let local = &world.nodes[node].identity;
@@ -294,7 +296,7 @@ impl ScenarioRun<'_> {
                             .any(|name| name == local.name || name == hex(local.metadata.node_id))
                     });
                 }
-                Err(Refusal::Superseded(..)) => run.start_last_source(),
+                Err(FailoverRejection::Superseded(..)) => run.start_last_source(),
                 result => return run.update_flags_from_rejection(result),
             }
             false
@@ -320,10 +322,12 @@ impl ScenarioRun<'_> {
     }
 
     /// Corrects `--without` as a rejection says. Returns whether the command is complete.
-    fn update_flags_from_rejection(&mut self, result: Result<bool, Refusal>) -> bool {
+    fn update_flags_from_rejection(&mut self, result: Result<bool, FailoverRejection>) -> bool {
         match &result {
-            Err(Refusal::Forgotten(name)) => self.flags.without.push(name.clone()),
-            Err(Refusal::Unknown(name)) => self.flags.without.retain(|other| other != name),
+            Err(FailoverRejection::Forgotten(name)) => self.flags.without.push(name.clone()),
+            Err(FailoverRejection::Unknown(name)) => {
+                self.flags.without.retain(|other| other != name)
+            }
             _ => {}
         }
         result == Ok(true)

@@ -14,7 +14,7 @@ use super::model::{Change, Edit};
 pub(super) struct State {
     /// The levels of the deepest tree, without those of the buckets around it.
     pub(super) depth: u64,
-    pub(super) is_sealed: bool,
+    pub(super) has_checksums: bool,
 }
 
 /// Whether there is a file with a freelist. Neither side may have it open.
@@ -76,10 +76,10 @@ pub(super) fn inspect(path: &Path) -> Result<State> {
     if let Some(corruption) = bolt::check(&tx).first() {
         return Err(format!("the file is damaged: {corruption}").into());
     }
-    if let Some(page) = bolt::misshapen_pages(&tx)?.first() {
+    if let Some(page) = bolt::malformed_pages(&tx)?.first() {
         return Err(format!("the file is misshapen: {page}").into());
     }
-    Ok(State { depth: depth(&bolt::stats(&tx)?), is_sealed: tx.is_sealed() })
+    Ok(State { depth: depth(&bolt::stats(&tx)?), has_checksums: tx.has_checksums() })
 }
 
 fn depth(bucket: &BucketStats<'_>) -> u64 {

@@ -5,11 +5,11 @@ use known_bugs::known_bug;
 
 use super::{Loss, Plan};
 use crate::is_majority;
-use crate::standby::{Refusal, Report, Seat, Survey};
+use crate::standby::{ClusterStatus, FailoverRejection, MemberEntry, Report};
 
 /// One run of the command.
 #[derive(Clone, Debug)]
-pub struct Takeover {
+pub struct Failover {
     plan: Plan,
     /// The earlier failover that created the old cluster, if that cluster is not known to have
     /// served.
@@ -39,33 +39,37 @@ enum Stage {
 pub enum Step {
     /// Show these losses, and exit unless the operator confirms them.
     Confirm(Vec<Loss>),
-    /// Send the plan to the member with this ID. See [`Takeover::ends_with`] for how a rejection is
+    /// Send the plan to the member with this ID. See [`Failover::ends_with`] for how a rejection is
     /// handled.
     Offer(u64),
     /// Poll again, since members are restarting or receiving the data.
     Wait,
     /// All given members serve in the new cluster. Clients may use them, and no others.
-    Done(Ending),
+    Done(FollowUp),
 }
 
 /// What is left to the operator after a failover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ending {
+pub struct FollowUp {
     /// The voters of the new cluster that were left out.
-    pub left_out: Vec<Seat>,
+    pub left_out: Vec<MemberEntry>,
     /// The members that only the old cluster has.
-    pub left_behind: Vec<Seat>,
+    pub left_behind: Vec<MemberEntry>,
     /// What is lost because some of those still respond.
     pub losses: Vec<Loss>,
 }
 
-impl Takeover {
+impl Failover {
     /// Plans a failover, or finds the one that has begun. `excluded_names` has the names or IDs of
     /// the standbys that are left out, and `seed` must differ for each command.
     ///
     /// # Errors
     /// If a failover is not needed, or may lose more than it has to.
-    pub fn begin(status: &Survey, excluded_names: &[String], seed: u64) -> Result<Self, Refusal> {
+    pub fn begin(
+        status: &ClusterStatus,
+        excluded_names: &[String],
+        seed: u64,
+    ) -> Result<Self, FailoverRejection> {
         let (plan, earlier_plan, stage) = match plan_to_resume(status) {
             Some(plan) => {
                 check_names(plan, status, excluded_names)?;
@@ -112,9 +116,9 @@ impl Takeover {
     ///
     /// # Errors
     /// If the command must abort.
-    pub fn next_step(&mut self, status: &Survey) -> Result<Step, Refusal> {
+    pub fn next_step(&mut self, status: &ClusterStatus) -> Result<Step, FailoverRejection> {
         if let Some(outside_plan) = status.reports.iter().find(|report| !self.plan.covers(report)) {
-            return Err(Refusal::Overtaken(outside_plan.name()));
+            return Err(FailoverRejection::Overtaken(outside_plan.name()));
         }
         let in_new_cluster =
             status.reports.iter().filter(|report| report.cluster_id == self.plan.cluster_id);
@@ -145,22 +149,22 @@ impl Takeover {
 
     /// Whether the command fails if this member rejects the plan. Otherwise it retries.
     #[must_use]
-    pub fn ends_with(&self, id: u64, rejection: &Refusal) -> bool {
+    pub fn ends_with(&self, id: u64, rejection: &FailoverRejection) -> bool {
         id == self.plan.source || rejection.abandons_takeover()
     }
 
     /// The step while no member responds for the new cluster.
-    fn bootstrap(&mut self, status: &Survey) -> Result<Step, Refusal> {
+    fn bootstrap(&mut self, status: &ClusterStatus) -> Result<Step, FailoverRejection> {
         if status.gaps > 0 && self.stage != Stage::Planned {
             return Ok(Step::Wait);
         }
         if self.stage == Stage::Bootstrapped {
             // A second bootstrap would give one ID to two histories.
-            return Err(Refusal::Outdated(self.plan.source_name()));
+            return Err(FailoverRejection::Outdated(self.plan.source_name()));
         }
         let current_plan = Plan::new(status, &self.excluded_names, self.seed)?;
         if !current_plan.keeps_same_data(&self.plan) {
-            return Err(Refusal::Changed(current_plan.source_name()));
+            return Err(FailoverRejection::Changed(current_plan.source_name()));
         }
         if self.stage == Stage::Planned {
             // The operator may have taken arbitrarily long, and the revision bump must cover that
@@ -171,10 +175,10 @@ impl Takeover {
     }
 
     /// The step once the new cluster exists. `newest` is its most up-to-date member.
-    fn complete(&self, status: &Survey, newest: &Report) -> Result<Step, Refusal> {
+    fn complete(&self, status: &ClusterStatus, newest: &Report) -> Result<Step, FailoverRejection> {
         let plan = &self.plan;
         status.check_no_duplicates()?;
-        let voters: Vec<&Seat> =
+        let voters: Vec<&MemberEntry> =
             newest.members.iter().filter(|member| !member.is_learner).collect();
         let is_voter = |report: &Report| voters.iter().any(|member| member.id == report.id);
         let (in_old_cluster, in_new_cluster): (Vec<&Report>, Vec<&Report>) =
@@ -182,10 +186,10 @@ impl Takeover {
         if let Some(report) =
             in_old_cluster.iter().find(|report| report.id == plan.source || !is_voter(report))
         {
-            return Err(Refusal::Outdated(report.name()));
+            return Err(FailoverRejection::Outdated(report.name()));
         }
         let absent = voters.iter().copied().filter(|member| status.report(member.id).is_none());
-        let (left_out, missing): (Vec<&Seat>, Vec<&Seat>) =
+        let (left_out, missing): (Vec<&MemberEntry>, Vec<&MemberEntry>) =
             absent.partition(|member| member.is_among(&self.excluded_names));
         self.check_absent(status, &left_out, &missing)?;
 
@@ -209,7 +213,7 @@ impl Takeover {
         }
         // A follower that waits for its data responds only to the other members.
         let has_joined_new_cluster =
-            |member: &&Seat| status.responses_of(member).contains(&Some(plan.cluster_id));
+            |member: &&MemberEntry| status.responses_of(member).contains(&Some(plan.cluster_id));
         let present_voters =
             in_new_cluster.iter().filter(|report| is_voter(report)).count() + missing.len();
         if !missing.iter().all(has_joined_new_cluster) || is_majority(present_voters, voters.len())
@@ -219,13 +223,17 @@ impl Takeover {
         let names =
             || in_old_cluster.iter().map(|report| report.name()).collect::<Vec<_>>().join(", ");
         if plan.has_served(status) {
-            return Err(Refusal::NoMajority(names()));
+            return Err(FailoverRejection::NoMajority(names()));
         }
         let is_majority_without = |count: usize| is_majority(voters.len() - count, voters.len());
         match self.reason_to_abandon(status, &in_old_cluster) {
-            Some(_) if is_majority_without(in_old_cluster.len()) => Err(Refusal::InDoubt(names())),
+            Some(_) if is_majority_without(in_old_cluster.len()) => {
+                Err(FailoverRejection::InDoubt(names()))
+            }
             Some(rejection) => Err(rejection),
-            None if !is_majority_without(left_out.len()) => Err(Refusal::NoMajority(names())),
+            None if !is_majority_without(left_out.len()) => {
+                Err(FailoverRejection::NoMajority(names()))
+            }
             None => Ok(Step::Offer(follower.id)),
         }
     }
@@ -234,37 +242,43 @@ impl Takeover {
     /// and the others.
     fn check_absent(
         &self,
-        status: &Survey,
-        left_out: &[&Seat],
-        missing: &[&Seat],
-    ) -> Result<(), Refusal> {
+        status: &ClusterStatus,
+        left_out: &[&MemberEntry],
+        missing: &[&MemberEntry],
+    ) -> Result<(), FailoverRejection> {
         if let Some(member) = left_out.iter().find(|member| status.responds(member)) {
-            return Err(Refusal::NotGone(member.to_string()));
+            return Err(FailoverRejection::NotGone(member.to_string()));
         }
         match missing.first() {
-            Some(member) if status.gaps == 0 => Err(Refusal::Forgotten(member.to_string())),
+            Some(member) if status.gaps == 0 => {
+                Err(FailoverRejection::Forgotten(member.to_string()))
+            }
             None if status.gaps == 0 => Plan::check_successors(status, Some(self.plan.cluster_id)),
-            _ if missing.len() > status.gaps => Err(Refusal::Unanswered),
+            _ if missing.len() > status.gaps => Err(FailoverRejection::Unanswered),
             _ => Ok(()),
         }
     }
 
     /// Why a cluster that has never served must not get its majority. After the next follower it
     /// would be too late.
-    fn reason_to_abandon(&self, status: &Survey, in_old_cluster: &[&Report]) -> Option<Refusal> {
+    fn reason_to_abandon(
+        &self,
+        status: &ClusterStatus,
+        in_old_cluster: &[&Report],
+    ) -> Option<FailoverRejection> {
         let source = self.plan.source_name();
         if let Some(member) = self.responding_old_members(status).first() {
-            return Some(Refusal::Returned(member.to_string(), source));
+            return Some(FailoverRejection::Returned(member.to_string(), source));
         }
         if in_old_cluster.iter().any(|report| report.has_quorum) {
-            return Some(Refusal::SiteIsBack(source));
+            return Some(FailoverRejection::SiteIsBack(source));
         }
         let newer = in_old_cluster.iter().find(|report| self.plan.is_older_than(report))?;
-        Some(Refusal::Newer(newer.name(), source))
+        Some(FailoverRejection::Newer(newer.name(), source))
     }
 
     /// The members that only the old cluster has.
-    fn left_behind(&self, status: &Survey) -> Vec<Seat> {
+    fn left_behind(&self, status: &ClusterStatus) -> Vec<MemberEntry> {
         let in_new_cluster =
             status.reports.iter().filter(|report| report.cluster_id == self.plan.cluster_id);
         let mut members = status.absent(&self.plan.left_behind);
@@ -274,7 +288,7 @@ impl Takeover {
     }
 
     /// The members that only the old cluster has, and that respond to a standby or the command.
-    fn responding_old_members(&self, status: &Survey) -> Vec<Seat> {
+    fn responding_old_members(&self, status: &ClusterStatus) -> Vec<MemberEntry> {
         if known_bug!("failover-ignores-live-primary") {
             return Vec::new();
         }
@@ -283,7 +297,7 @@ impl Takeover {
         members
     }
 
-    fn losses(&self, status: &Survey) -> Vec<Loss> {
+    fn losses(&self, status: &ClusterStatus) -> Vec<Loss> {
         let plan = &self.plan;
         let mut losses = vec![Loss::After(plan.kept_revision)];
         losses.extend(self.earlier_plan.as_ref().map(|earlier_plan| Loss::Earlier {
@@ -312,15 +326,15 @@ impl Takeover {
         losses
     }
 
-    fn losses_from_responding_members(&self, status: &Survey) -> Vec<Loss> {
+    fn losses_from_responding_members(&self, status: &ClusterStatus) -> Vec<Loss> {
         self.responding_old_members(status)
             .iter()
             .map(|member| Loss::Answers(member.to_string()))
             .collect()
     }
 
-    fn follow_up(&self, status: &Survey, left_out: &[&Seat]) -> Ending {
-        Ending {
+    fn follow_up(&self, status: &ClusterStatus, left_out: &[&MemberEntry]) -> FollowUp {
+        FollowUp {
             left_out: left_out.iter().copied().cloned().collect(),
             left_behind: self.left_behind(status),
             losses: self.losses_from_responding_members(status),
@@ -330,7 +344,7 @@ impl Takeover {
 
 /// The failover that all given members belong to, unless they are already in its new cluster and
 /// are too few for a quorum there.
-fn plan_to_resume(status: &Survey) -> Option<&Plan> {
+fn plan_to_resume(status: &ClusterStatus) -> Option<&Plan> {
     let mut plans = status.reports.iter().filter_map(Report::founding);
     let plan = plans.find(|plan| status.reports.iter().all(|report| plan.covers(report)))?;
     let is_unfinished = status.reports.iter().any(|report| report.cluster_id != plan.cluster_id);
@@ -339,9 +353,13 @@ fn plan_to_resume(status: &Survey) -> Option<&Plan> {
 
 /// Checks that `excluded_names` names no given member, and no unknown one. If the plan does not
 /// record the members that it has left behind, any name may be theirs.
-fn check_names(plan: &Plan, status: &Survey, excluded_names: &[String]) -> Result<(), Refusal> {
+fn check_names(
+    plan: &Plan,
+    status: &ClusterStatus,
+    excluded_names: &[String],
+) -> Result<(), FailoverRejection> {
     let listed = status.reports.iter().flat_map(|report| &report.members);
-    let members: Vec<&Seat> = listed.chain(&plan.members).chain(&plan.left_behind).collect();
+    let members: Vec<&MemberEntry> = listed.chain(&plan.members).chain(&plan.left_behind).collect();
     let is_wrong = |name: &&String| {
         let mut matching = members.iter().filter(|member| member.has_name_or_id(name)).peekable();
         match matching.peek() {
@@ -350,7 +368,7 @@ fn check_names(plan: &Plan, status: &Survey, excluded_names: &[String]) -> Resul
         }
     };
     match excluded_names.iter().find(is_wrong) {
-        Some(name) => Err(Refusal::Unknown(name.clone())),
+        Some(name) => Err(FailoverRejection::Unknown(name.clone())),
         None => Ok(()),
     }
 }

@@ -1,15 +1,18 @@
 //! The decisions of `etcdctl standby move` and `etcdctl standby status`. The voter is 1, and the
 //! standbys are 2 and 3.
 
-use cluster::standby::relocation::{Move, Step, View};
+use cluster::standby::switchover::{Step, Switchover, View};
 use cluster::standby::{Announcement, Concern, ReportPage, Shortage};
 
 use super::*;
 
 /// A working cluster with these members, as the standbys and the command see it.
-fn working(members: &[Seat], leader: u64) -> (Survey, View) {
-    let listing =
-        |entry: &Seat| Listing { id: entry.id, cluster_id: CLUSTER, members: members.to_vec() };
+fn working(members: &[MemberEntry], leader: u64) -> (ClusterStatus, View) {
+    let listing = |entry: &MemberEntry| Listing {
+        id: entry.id,
+        cluster_id: CLUSTER,
+        members: members.to_vec(),
+    };
     let current: Vec<Listing> = members.iter().map(listing).collect();
     let reports = [2, 3].map(|id| Report {
         has_quorum: true,
@@ -20,8 +23,8 @@ fn working(members: &[Seat], leader: u64) -> (Survey, View) {
     (status(reports), View { current, leader })
 }
 
-fn members(contact: Contact) -> Vec<Seat> {
-    vec![Seat { contact, ..entry(1) }, entry(2), entry(3)]
+fn members(contact: Contact) -> Vec<MemberEntry> {
+    vec![MemberEntry { contact, ..entry(1) }, entry(2), entry(3)]
 }
 
 #[test]
@@ -35,7 +38,7 @@ fn the_status_fails_from_the_first_step_of_a_switchover_to_its_last_whatever_the
             steps.next().expect("the end of the move");
             let (status, view) = working(&members, leader);
             has_no_problems.push(status.concerns().is_empty());
-            let mut plan = Move::new(&status, &[], true).expect("a move");
+            let mut plan = Switchover::new(&status, &[], true).expect("a move");
             match plan.next_step(&status, &view).expect("a step") {
                 Some(Step::Announce(..)) => panic!("these members take no announcements"),
                 Some(Step::Promote(entry)) => members[entry.id as usize - 1].is_learner = false,
@@ -50,7 +53,7 @@ fn the_status_fails_from_the_first_step_of_a_switchover_to_its_last_whatever_the
 
 #[test]
 fn a_lasting_member_list_mismatch_stops_a_switchover_and_fails_the_status() {
-    let differences: [fn(&mut Vec<Seat>); 3] = [
+    let differences: [fn(&mut Vec<MemberEntry>); 3] = [
         |members| members.push(entry(4)),
         |members| members[2].is_learner = false,
         |members| members[2].peer_urls = vec!["http://other:2380".into()],
@@ -60,16 +63,19 @@ fn a_lasting_member_list_mismatch_stops_a_switchover_and_fails_the_status() {
         for index in 0..3 {
             let mut view = same.clone();
             differ(&mut view.current[index].members);
-            let mut plan = Move::new(&status, &[], true).expect("a move");
+            let mut plan = Switchover::new(&status, &[], true).expect("a move");
             assert!(plan.next_step(&status, &view).is_err_and(|item| item.holds_move_up()));
             assert!(plan.next_step(&status, &same).is_ok());
             assert!(plan.next_step(&status, &view).is_err_and(|item| item.holds_move_up()));
-            assert!(matches!(plan.next_step(&status, &view), Err(Refusal::ListsDiffer(..))));
+            assert!(matches!(
+                plan.next_step(&status, &view),
+                Err(FailoverRejection::ListsDiffer(..))
+            ));
         }
         status.reports.truncate(1);
         differ(&mut status.reports[0].listings[0].members);
-        let rejection = Refusal::ListsDiffer("m1".into(), "m2".into());
-        assert_eq!(status.concerns(), [Concern::Obstacle(rejection)]);
+        let rejection = FailoverRejection::ListsDiffer("m1".into(), "m2".into());
+        assert_eq!(status.concerns(), [Concern::Blocked(rejection)]);
     }
 }
 
@@ -82,10 +88,13 @@ fn any_sign_of_another_cluster_stops_a_switchover_at_each_step_and_fails_the_sta
     ];
     for sign in signs {
         let (mut status, view) = working(&members(Contact::Ordinary), 1);
-        let mut plan = Move::new(&status, &[], true).expect("a move");
+        let mut plan = Switchover::new(&status, &[], true).expect("a move");
         sign(&mut status.reports[0]);
-        let rejection = Move::new(&status, &names(&[1]), true).expect_err("a refusal");
-        assert!(matches!(rejection, Refusal::Elsewhere(_, 8) | Refusal::Superseded(_, 8)));
+        let rejection = Switchover::new(&status, &names(&[1]), true).expect_err("a refusal");
+        assert!(matches!(
+            rejection,
+            FailoverRejection::Elsewhere(_, 8) | FailoverRejection::Superseded(_, 8)
+        ));
         assert_eq!(plan.next_step(&status, &view), Err(rejection));
         assert!(!status.concerns().is_empty());
     }
@@ -98,7 +107,7 @@ fn a_switchover_promotes_no_standby_until_all_have_its_announcement() {
         .reports
         .iter_mut()
         .for_each(|report| report.announcement = Some(Announcement::default()));
-    let mut plan = Move::new(&status, &[], true).expect("a move");
+    let mut plan = Switchover::new(&status, &[], true).expect("a move");
     for (index, expected) in [vec![2, 3], vec![3]].into_iter().enumerate() {
         let Ok(Some(Step::Announce(announcement, ids))) = plan.next_step(&status, &view) else {
             panic!("the move is not announced");
@@ -110,7 +119,7 @@ fn a_switchover_promotes_no_standby_until_all_have_its_announcement() {
 }
 
 /// The report of the member 2, after a switchover has promoted it and the member 3, which is down.
-fn promoted(has_quorum: bool) -> Survey {
+fn promoted(has_quorum: bool) -> ClusterStatus {
     let staying = vec![entry(2), entry(3)];
     let announcement = Some(Announcement { cluster_id: CLUSTER, staying, leaving: vec![entry(1)] });
     let mut status = status([Report { announcement, has_quorum, ..report(2) }]);
@@ -124,7 +133,7 @@ fn promoted(has_quorum: bool) -> Survey {
 #[test]
 fn a_failover_forgets_no_standby_that_an_unfinished_switchover_has_promoted() {
     let mut status = promoted(false);
-    assert_eq!(begin(&status, &[]).err(), Some(Refusal::Forgotten("m3".into())));
+    assert_eq!(begin(&status, &[]).err(), Some(FailoverRejection::Forgotten("m3".into())));
     assert!(begin(&status, &[3]).is_ok());
     status.reports[0].members.remove(0);
     assert!(begin(&status, &[]).is_ok());
@@ -132,7 +141,7 @@ fn a_failover_forgets_no_standby_that_an_unfinished_switchover_has_promoted() {
 
 #[test]
 fn the_status_does_not_take_a_given_member_that_is_down_for_one_of_the_other_site() {
-    let mut status = Survey { gaps: 1, ..promoted(true) };
+    let mut status = ClusterStatus { gaps: 1, ..promoted(true) };
     status.reports[0].members.reverse();
     assert_eq!(status.concerns(), [Concern::UnfinishedMove("m1".into())]);
     status.reports[0].members.pop();

@@ -2,8 +2,8 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use cluster::standby::takeover::{Ending, Plan, Step, Takeover};
-use cluster::standby::{Refusal, Survey};
+use cluster::standby::takeover::{Failover, FollowUp, Plan, Step};
+use cluster::standby::{ClusterStatus, FailoverRejection};
 use cobra::Command;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -41,7 +41,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         .for_each(|response| print_line(&format!("  {}", status::row(response).line)));
     site_responses.print_failures();
     let excluded = site.session.input.list("without");
-    let mut failover = Takeover::begin(&site_responses.site_state(), excluded, seed)
+    let mut failover = Failover::begin(&site_responses.site_state(), excluded, seed)
         .map_err(failure_without_changes)?;
     if failover.is_founded() {
         let source = failover.plan().source_name();
@@ -69,7 +69,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 return Ok(());
             }
             Err(rejection) => {
-                if rejection == Refusal::Unanswered {
+                if rejection == FailoverRejection::Unanswered {
                     site_responses.print_failures();
                 }
                 return Err(tracker.failure(rejection));
@@ -79,7 +79,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     }
 }
 
-fn print_plan(plan: &Plan, state: &Survey) {
+fn print_plan(plan: &Plan, state: &ClusterStatus) {
     let source = plan.source_name();
     print_line(&format!(
         "No answer from {}. They will never be members again.",
@@ -109,7 +109,7 @@ fn print_plan(plan: &Plan, state: &Survey) {
 
 fn submit_plan(
     site: &Site<'_>,
-    failover: &Takeover,
+    failover: &Failover,
     site_responses: &SiteResponses,
     id: u64,
     tracker: &mut StepTracker,
@@ -146,8 +146,8 @@ fn reason_to_wait(site_responses: &SiteResponses) -> String {
 
 fn print_summary(
     session: &Session,
-    failover: &Takeover,
-    outcome: &Ending,
+    failover: &Failover,
+    outcome: &FollowUp,
     site_responses: &SiteResponses,
 ) {
     let Plan { cluster_id, new_revision, .. } = failover.plan();

@@ -4,7 +4,7 @@
 use api::mvccpb::KeyValue;
 use client::mirror::Syncer;
 use client::{Client, EventType};
-use cluster::standby::lost::{Verdict, Witness};
+use cluster::standby::lost::{LostWrites, OldMember};
 use cluster::standby::takeover::Plan;
 use cobra::Command;
 use gotext::quote;
@@ -49,13 +49,13 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let Arguments { cluster_id, failover_revision, source_standby_id } =
         arguments(session).ok_or_else(|| Exit::arguments(USAGE))?;
     session.configure(&[])?;
-    let (reports, clients): (Vec<Witness>, Vec<Client>) =
+    let (reports, clients): (Vec<OldMember>, Vec<Client>) =
         query_all(session, cluster_id)?.into_iter().unzip();
-    let assessment = Verdict::new(&reports, failover_revision, source_standby_id)
+    let assessment = LostWrites::new(&reports, failover_revision, source_standby_id)
         .ok_or_else(|| failure(NO_READABLE_MEMBER))?;
-    let last_revision = reports[assessment.witness].revision;
+    let last_revision = reports[assessment.old_member].revision;
     if last_revision > failover_revision {
-        print_writes(session, &clients[assessment.witness], failover_revision, last_revision)?;
+        print_writes(session, &clients[assessment.old_member], failover_revision, last_revision)?;
     }
     print_notice(&match assessment.is_proved {
         true if last_revision > failover_revision => {
@@ -101,7 +101,7 @@ fn print_notice(line: &str) {
 }
 
 /// The endpoints that respond, each with a client.
-fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)>, Exit> {
+fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(OldMember, Client)>, Exit> {
     let mut reports = Vec::new();
     for endpoint in session.endpoints() {
         let result = session.client_at(endpoint).and_then(|client| {
@@ -113,7 +113,7 @@ fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)
                 let current = session.wait(read_linearizable_state(&client));
                 let revision = current.as_ref().map_or(header.revision, |(revision, _)| *revision);
                 let members = current.map(|(_, members)| members);
-                reports.push((Witness { name: endpoint.clone(), revision, members }, client));
+                reports.push((OldMember { name: endpoint.clone(), revision, members }, client));
             }
             Ok(_) => {
                 return Err(failure(format!(

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::Member;
 use client::{Client, Error};
 use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Heard, Refusal, ReportPage, Survey};
+use cluster::standby::{Announcement, ClusterStatus, FailoverRejection, ProbeResponse, ReportPage};
 use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ pub(super) struct SiteResponses {
     /// The endpoints that did not respond, each with the reason.
     pub(super) failures: Vec<EndpointFailure>,
     /// The responses of the other members that the standbys list.
-    probes: Vec<Heard>,
+    probes: Vec<ProbeResponse>,
 }
 
 impl<'a> Site<'a> {
@@ -132,7 +132,7 @@ impl<'a> Site<'a> {
         self.client.urls_of(&others).into_iter().collect()
     }
 
-    async fn probe(&self, url: String, timeout: Duration) -> Option<Heard> {
+    async fn probe(&self, url: String, timeout: Duration) -> Option<ProbeResponse> {
         // Unlike an RPC, this fails immediately if there is no connection.
         if let Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) =
             self.client.with_timeout(timeout).http(&url, "/version", None).await
@@ -145,7 +145,7 @@ impl<'a> Site<'a> {
             Err(_) => return None,
         };
         let member_id = header.map(|header| header.member_id);
-        Some(Heard { url, member_id, cluster_id: header.map(|header| header.cluster_id) })
+        Some(ProbeResponse { url, member_id, cluster_id: header.map(|header| header.cluster_id) })
     }
 
     /// Submits a plan to a member, and returns its decision. After an error the member may have
@@ -154,7 +154,7 @@ impl<'a> Site<'a> {
         &self,
         endpoint: &str,
         plan: &Plan,
-    ) -> Result<Result<(), Refusal>, String> {
+    ) -> Result<Result<(), FailoverRejection>, String> {
         self.session.wait(self.post(endpoint, json!({ "takeover": plan })))
     }
 
@@ -194,11 +194,11 @@ impl<'a> Site<'a> {
 }
 
 impl SiteResponses {
-    pub(super) fn site_state(&self) -> Survey {
+    pub(super) fn site_state(&self) -> ClusterStatus {
         let reports = self.responses.iter().map(|response| response.body.report.clone()).collect();
         let bodies = self.responses.iter().map(|response| &response.body);
         let shortages = bodies.filter_map(|body| Some((body.report.id, body.shortage?))).collect();
-        Survey { reports, gaps: self.failures.len(), heard: self.probes.clone(), shortages }
+        ClusterStatus { reports, gaps: self.failures.len(), probes: self.probes.clone(), shortages }
     }
 
     pub(super) fn response_of(&self, id: u64) -> Option<&MemberResponse<ReportPage>> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use api::etcdserverpb::Member;
 use client::Client;
-use cluster::standby::relocation::{Move, Step, View};
-use cluster::standby::{Listing, Refusal, Seat};
+use cluster::standby::switchover::{Step, Switchover, View};
+use cluster::standby::{FailoverRejection, Listing, MemberEntry};
 use cobra::{Command, Flag};
 use futures_util::future::join_all;
 
@@ -52,8 +52,11 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let mut site_responses = site.query_all(&SiteResponses::default());
     site_responses.print_failures();
     let input = &site.session.input;
-    let plan =
-        Move::new(&site_responses.site_state(), input.list("without"), input.bool("allow-fewer"));
+    let plan = Switchover::new(
+        &site_responses.site_state(),
+        input.list("without"),
+        input.bool("allow-fewer"),
+    );
     let uses_password = matches!(site.session.access().credentials, Credentials::Password { .. });
     let mut plan =
         plan.map_err(|rejection| failure_without_changes(explain(&rejection, uses_password)))?;
@@ -116,10 +119,10 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 
 /// Adds advice about the command line to a rejection. A member at which authentication times out
 /// counts as one that does not respond.
-fn explain(rejection: &Refusal, uses_password: bool) -> String {
+fn explain(rejection: &FailoverRejection, uses_password: bool) -> String {
     let text = rejection.to_string();
     match rejection {
-        Refusal::TooFew(_) => add_sentence(&text, ENDPOINTS_VARIABLE_ADVICE),
+        FailoverRejection::TooFew(_) => add_sentence(&text, ENDPOINTS_VARIABLE_ADVICE),
         _ if uses_password && rejection.holds_move_up() => add_sentence(&text, IF_AUTH_IS_SLOW),
         _ => text,
     }
@@ -127,7 +130,7 @@ fn explain(rejection: &Refusal, uses_password: bool) -> String {
 
 /// The reference voter for the hash comparison: a departing one, if any responds. A follower is
 /// preferred, because etcd applies no writes while it computes a hash.
-fn reference_voter(plan: &Move, view: &View) -> u64 {
+fn reference_voter(plan: &Switchover, view: &View) -> u64 {
     let current = view.current.iter().map(|listing| listing.id);
     let leaving = current.filter(|id| plan.leaving.iter().any(|member| member.id == *id));
     leaving.min_by_key(|id| *id == view.leader).unwrap_or(view.leader)
@@ -140,7 +143,7 @@ fn compare_hashes(
     session: &Session,
     live_members: &BTreeMap<u64, LiveMember>,
     reference_id: u64,
-    unverified: &mut Vec<Seat>,
+    unverified: &mut Vec<MemberEntry>,
     tracker: &mut StepTracker,
 ) -> Result<(), Exit> {
     while let Some(member) = unverified.first() {
@@ -164,7 +167,11 @@ fn compare_hashes(
     Ok(())
 }
 
-fn print_summary(plan: &Move, site_responses: &SiteResponses, may_have_changed_cluster: bool) {
+fn print_summary(
+    plan: &Switchover,
+    site_responses: &SiteResponses,
+    may_have_changed_cluster: bool,
+) {
     print_line(&format!("The move is complete: the voters are {}", names(&plan.staying)));
     if !may_have_changed_cluster {
         print_line(
@@ -233,7 +240,7 @@ fn membership_view(live: &BTreeMap<u64, LiveMember>) -> View {
 async fn query_live_members(
     site: &Site<'_>,
     site_responses: &SiteResponses,
-    mut members: Vec<Seat>,
+    mut members: Vec<MemberEntry>,
 ) -> BTreeMap<u64, LiveMember> {
     loop {
         let live = query_members(site, site_responses, &members).await;
@@ -248,9 +255,9 @@ async fn query_live_members(
 async fn query_members(
     site: &Site<'_>,
     site_responses: &SiteResponses,
-    members: &[Seat],
+    members: &[MemberEntry],
 ) -> BTreeMap<u64, LiveMember> {
-    let query = async |target: &Seat| {
+    let query = async |target: &MemberEntry| {
         let configured_url =
             site_responses.response_of(target.id).map(|response| response.endpoint.clone());
         let member = Member { client_urls: target.client_urls.clone(), ..Member::default() };
@@ -267,7 +274,7 @@ async fn query_members(
     join_all(members.iter().map(query)).await.into_iter().flatten().collect()
 }
 
-async fn query_member_at(session: &Session, target: &Seat, url: &str) -> Option<LiveMember> {
+async fn query_member_at(session: &Session, target: &MemberEntry, url: &str) -> Option<LiveMember> {
     let id = target.id;
     let member = Member { id, name: target.name.clone(), ..Member::default() };
     let client = session.connector_for(url).ok()?.client(CLIENT_LOGGER).await.ok()?;
@@ -279,12 +286,12 @@ async fn query_member_at(session: &Session, target: &Seat, url: &str) -> Option<
     let headers = [read.header, list.header, status.header];
     let is_target_member = headers.iter().all(|header| header.is_some_and(|h| h.member_id == id));
     let cluster_id = list.header?.cluster_id;
-    let to_member_info = |Member { id, name, peer_urls, is_learner, .. }| Seat {
+    let to_member_info = |Member { id, name, peer_urls, is_learner, .. }| MemberEntry {
         id,
         name,
         peer_urls,
         is_learner,
-        ..Seat::default()
+        ..MemberEntry::default()
     };
     let listing =
         Listing { id, cluster_id, members: list.members.into_iter().map(to_member_info).collect() };
@@ -295,16 +302,18 @@ async fn query_member_at(session: &Session, target: &Seat, url: &str) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use super::{Refusal, explain};
+    use super::{FailoverRejection, explain};
 
     #[test]
     fn a_rejection_names_the_setting_that_can_cause_it() {
         for uses_password in [false, true] {
             assert_eq!(
-                explain(&Refusal::NoQuorum, uses_password).contains("--dial-timeout"),
+                explain(&FailoverRejection::NoQuorum, uses_password).contains("--dial-timeout"),
                 uses_password
             );
-            assert!(explain(&Refusal::TooFew(1), uses_password).contains("ETCDCTL_ENDPOINTS"));
+            assert!(
+                explain(&FailoverRejection::TooFew(1), uses_password).contains("ETCDCTL_ENDPOINTS")
+            );
         }
     }
 }

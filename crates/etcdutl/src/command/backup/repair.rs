@@ -7,7 +7,7 @@ mod replay;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use backend::{Bucket, Mender, Reader};
+use backend::{Bucket, PageRepairer, Reader};
 use backup::{PointSpec, Target};
 use bolt::ReadTx;
 use cobra::Input;
@@ -112,7 +112,7 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<RepairReport> {
         Ok::<_, Failure>((database, temp_db))
     };
     let mut pages = 0;
-    if let Some(file) = member.file.as_ref().filter(|file| file.is_sealed()) {
+    if let Some(file) = member.file.as_ref().filter(|file| file.has_checksums()) {
         let (mut source, _temp_db) = rebuild_temp_db(&target)?;
         pages = progress::step("mending pages", || repair_pages(file, &mut source))?;
         if member.is_intact() {
@@ -130,8 +130,8 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<RepairReport> {
 /// Repairs the pages that `source` has records for. It is compacted in the same steps as
 /// the member, since only identical records reproduce a page's checksum.
 fn repair_pages(file: &ReadTx, source: &mut Database) -> Result<usize> {
-    let mut repairer = Mender::new(file.clone());
-    let corrupted_pages = repairer.holes().len();
+    let mut repairer = PageRepairer::new(file.clone());
+    let corrupted_pages = repairer.corrupted_pages().len();
     let (mut store, _) = Store::restore(&mut source.backend)?;
     let stored_revision =
         |key| Some(Rev::from_key(file.get(Bucket::Meta.name(), key).ok()??)?.0.main);
@@ -148,12 +148,12 @@ fn repair_pages(file: &ReadTx, source: &mut Database) -> Result<usize> {
             }
         }
         let source_reader = source.backend.reader();
-        repairer.mend(|request| Some(source_reader.rows_for(&request)))?;
-        if repairer.holes().is_empty() {
+        repairer.repair(|request| Some(source_reader.rows_for(&request)))?;
+        if repairer.corrupted_pages().is_empty() {
             break;
         }
     }
-    Ok(corrupted_pages - repairer.holes().len())
+    Ok(corrupted_pages - repairer.corrupted_pages().len())
 }
 
 impl Member {

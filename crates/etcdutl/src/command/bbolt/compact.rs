@@ -65,7 +65,7 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
     let output = OutputFile::create(input)?;
     let salvage = salvage::plan(&file);
     salvage::describe(&salvage, out)?;
-    if !salvage.is_lossless() && !salvage.has_rows() {
+    if !salvage.is_lossless() && !salvage.has_elements() {
         return Err(Failure::new("the file has no row that can be kept")
             .with_advice("Use a backup, or the database of another member."));
     }

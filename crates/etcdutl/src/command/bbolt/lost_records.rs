@@ -51,7 +51,7 @@ fn missing_ranges(bucket: &SalvagedBucket<'_>, copy: Option<&bolt::ReadTx>) -> V
     let copied = path.iter().fold(root, |outer, name| outer?.bucket(name).ok()?);
     let mut ranges: Vec<MissingRange<'_>> = Vec::new();
     let mut follows_missing = false;
-    for (key, _) in bucket.rows() {
+    for (key, _) in bucket.elements() {
         let is_missing = copied.is_none_or(|copied| !matches!(copied.get(key), Ok(Some(_))));
         match ranges.last_mut() {
             _ if !is_missing => {}

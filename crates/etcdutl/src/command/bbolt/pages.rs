@@ -90,7 +90,7 @@ fn write_meta(meta: &RawMeta, out: Out<'_>) -> Result {
 
 fn write_leaf(page: RawPage<'_>, encoding: Encoding, out: Out<'_>) -> Result {
     writeln!(out, "Item Count: {}\n", page.header.count)?;
-    for element in page.leaf_rows()? {
+    for element in page.leaf_elements()? {
         let element = element?;
         write!(out, "{}: ", quoted_or_hex(element.key))?;
         match BucketHeader::decode(element.value) {
@@ -106,7 +106,7 @@ fn write_leaf(page: RawPage<'_>, encoding: Encoding, out: Out<'_>) -> Result {
 fn write_branch(page: RawPage<'_>, out: Out<'_>) -> Result {
     writeln!(out, "Item Count: {}\n", page.header.count)?;
     for index in 0..page.header.count.into() {
-        let (key, child) = page.branch_row(index)?;
+        let (key, child) = page.branch_element(index)?;
         writeln!(out, "{}: <pgid={child}>", quoted_or_hex(key))?;
     }
     Ok(())
@@ -133,7 +133,7 @@ pub(crate) fn item(input: &Input, out: Out<'_>) -> Result {
     if kind != PageKind::Leaf {
         return Err(expected(format!("page type of 'leaf', but got '{kind}'")));
     }
-    let element = page.leaf_rows()?.nth(index.try_into()?);
+    let element = page.leaf_elements()?.nth(index.try_into()?);
     let element = element
         .ok_or_else(|| expected(format!("item index less than {count}, but got {index}")))??;
     if !input.bool("value-only") {

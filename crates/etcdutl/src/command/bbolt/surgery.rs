@@ -77,7 +77,7 @@ pub(crate) fn clear_page_elements(input: &Input, out: Out<'_>) -> Result {
     let end = input.int("to-index");
     let cleared = element_count(&file, id)
         .and_then(|count| element_range(start, end, count.into()))
-        .and_then(|elements| Ok(surgery::clear_rows(&file, id, elements)?))
+        .and_then(|elements| Ok(surgery::clear_elements(&file, id, elements)?))
         .map_err(Failure::context("clear-page-element command failed"))?;
     write_cleared(input, &file, cleared, out)?;
     Ok(writeln!(out, "All elements in [{start}, {end}) in page {id} were cleared")?)
@@ -131,7 +131,7 @@ fn write_cleared(input: &Input, file: &RawFile, cleared: Cleared, out: Out<'_>) 
 /// Writes a copy with a changed page. That no longer matches its checksum, so the copy has no
 /// checksums.
 fn write_without_checksums(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> Result {
-    let mut patches = surgery::unseal(file)?;
+    let mut patches = surgery::remove_checksums(file)?;
     let had_checksums = !patches.is_empty();
     patches.push(patch);
     write_patched(input, file, &patches)?;
@@ -143,7 +143,7 @@ fn write_without_checksums(input: &Input, file: &RawFile, patch: Patch, out: Out
 
 pub(crate) fn unseal(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
-    write_patched(input, &file, &surgery::unseal(&file)?)?;
+    write_patched(input, &file, &surgery::remove_checksums(&file)?)?;
     Ok(writeln!(out, "{}", no_checksums_warning(&advice::words(input)))?)
 }
 

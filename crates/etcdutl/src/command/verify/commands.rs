@@ -24,7 +24,7 @@ const AFTERWARDS: &str =
 pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String {
     let is_lossless = salvage.is_lossless();
     let other_repairs = other_repairs(input, db);
-    if !is_lossless && !salvage.has_rows() {
+    if !is_lossless && !salvage.has_elements() {
         return format!("No row of this file can be kept.\n{other_repairs}");
     }
     let data_dir = data_dir(db);
@@ -134,7 +134,7 @@ fn can_replay_wal(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> boo
             .filter(|salvaged| required_buckets.iter().any(|name| salvaged.path() == [*name]))
         {
             let mut copy = tx.create_bucket_if_missing(&bucket.path()[0])?;
-            bucket.rows().try_for_each(|(key, value)| copy.put(key, value))?;
+            bucket.elements().try_for_each(|(key, value)| copy.put(key, value))?;
         }
         tx.commit()?;
         Ok(metadata_db.begin_read())

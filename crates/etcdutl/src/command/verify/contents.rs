@@ -66,7 +66,7 @@ pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
         }
         None => {}
     }
-    let record_findings = progress::step("checking the rows", || invariants::check_rows(file));
+    let record_findings = progress::step("checking the rows", || invariants::check_records(file));
     Ok(Contents { record_findings, directory_findings, wal_skip_reason })
 }
 

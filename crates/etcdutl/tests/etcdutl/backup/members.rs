@@ -48,7 +48,7 @@ fn corrupt(cluster: &mut Cluster) {
     });
     cluster.stop(0);
     let raw = bolt::raw::RawFile::open(&platform::OsDisk, &path).expect("a database");
-    let patches = bolt::surgery::unseal(&raw).expect("meta pages");
+    let patches = bolt::surgery::remove_checksums(&raw).expect("meta pages");
     let page_size = raw.page_size();
     drop(raw);
     let bytes = fs::read(&path).expect("read");

@@ -8,7 +8,7 @@ pub(crate) fn with_checksums(name: &str) -> TestDir {
     let test_dir = TestDir::new(name);
     assert!(test_dir.succeeds("verify data").contains("have no checksums"));
     let (mut backend, mut committer) = test_dir.open(DB);
-    committer.seal(&mut backend, |_| ()).expect("seal");
+    committer.add_checksums(&mut backend, |_| ()).expect("seal");
     drop((backend, committer));
     test_dir
 }

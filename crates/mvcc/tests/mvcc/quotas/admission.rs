@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::range::prefix_end;
 use api::request::PutRequestRef;
-use mvcc::quota::{Claim, Doubts, Place, Sharing, Verdict};
+use mvcc::quota::{InDoubtReservations, QueuePosition, QuotaDecision, QuotaReservation, Sharing};
 use prost::Message as _;
 
 use super::{put, with_rules};
@@ -22,19 +22,19 @@ fn ignore_value_put(key: &str) -> PutRequestRef<'_> {
     PutRequestRef { ignore_value: true, ..empty_put(key) }
 }
 
-fn check_admission(member: &Member, puts: &[PutRequestRef<'_>]) -> Result<Verdict, Error> {
+fn check_admission(member: &Member, puts: &[PutRequestRef<'_>]) -> Result<QuotaDecision, Error> {
     member.store.reader().admit(puts, None, SINGLE_MEMBER, |_| Ok(()))
 }
 
 #[track_caller]
-fn expect_admitted(outcome: Result<Verdict, Error>) -> Claim {
-    let Ok(Verdict::Go(Some(reservation))) = outcome else { panic!("{outcome:?}") };
+fn expect_admitted(outcome: Result<QuotaDecision, Error>) -> QuotaReservation {
+    let Ok(QuotaDecision::Go(Some(reservation))) = outcome else { panic!("{outcome:?}") };
     reservation
 }
 
 #[track_caller]
-fn expect_queued(outcome: Result<Verdict, Error>) -> Place {
-    let Ok(Verdict::Wait(position)) = outcome else { panic!("{outcome:?}") };
+fn expect_queued(outcome: Result<QuotaDecision, Error>) -> QueuePosition {
+    let Ok(QuotaDecision::Wait(position)) = outcome else { panic!("{outcome:?}") };
     position
 }
 
@@ -77,11 +77,11 @@ fn only_a_write_without_space_blocks_those_of_other_threads() {
     let recheck = |position| {
         member.store.reader().admit(&[empty_put("a/1")], Some(position), SINGLE_MEMBER, |_| Ok(()))
     };
-    assert!(!positions[1..].iter().any(Place::is_due));
+    assert!(!positions[1..].iter().any(QueuePosition::is_due));
     expect_admitted(recheck(positions.remove(0)));
     for moves in 1..9 {
         let last = positions.pop().expect("a place");
-        assert_eq!((last.is_due(), last.moves()), (true, moves));
+        assert_eq!((last.is_due(), last.recheck_count()), (true, moves));
         expect_admitted(recheck(last));
     }
 }
@@ -148,7 +148,7 @@ fn a_thousand_small_values_are_stored_again_in_one_round_trip_if_they_are_pinned
             reader.admit(&[put], None, sharing, |_| Ok(()))
         };
         let results: Vec<_> = (0..1000).map(send).collect();
-        let sent = results.iter().filter(|outcome| matches!(outcome, Ok(Verdict::Go(_))));
+        let sent = results.iter().filter(|outcome| matches!(outcome, Ok(QuotaDecision::Go(_))));
         assert_eq!(sent.count(), expected, "{key}");
     }
 }
@@ -156,7 +156,7 @@ fn a_thousand_small_values_are_stored_again_in_one_round_trip_if_they_are_pinned
 #[test]
 fn an_in_doubt_reservation_lasts_until_a_later_probe_is_applied() {
     let member = with_rules("a/ keys=1");
-    let mut in_doubt = Doubts::default();
+    let mut in_doubt = InDoubtReservations::default();
     in_doubt.on_probe(1);
     in_doubt.add(expect_admitted(check_admission(&member, &[empty_put("a/1")])));
     in_doubt.on_probe(2);
@@ -173,7 +173,7 @@ fn a_user_without_permission_reserves_nothing() {
     let reader = member.store.reader();
     let admit_unauthorized =
         || reader.admit(&[empty_put("a/2")], None, SINGLE_MEMBER, |_| Err(Error::PermissionDenied));
-    assert!(matches!(admit_unauthorized(), Ok(Verdict::Go(None))));
+    assert!(matches!(admit_unauthorized(), Ok(QuotaDecision::Go(None))));
     put(&mut member, "a/1", 3);
     assert_eq!(admit_unauthorized().err(), Some(Error::PermissionDenied));
 }

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use mvcc::quota::{Claim, Doubts, PERIOD_STEPS, Place, Rules, Sharing, UPDATES_MIN, Verdict, puts};
+use mvcc::quota::{
+    InDoubtReservations, PERIOD_STEPS, QueuePosition, QuotaDecision, QuotaReservation, Rules,
+    Sharing, UPDATES_MIN, puts,
+};
 use pb::request_op::Request;
 use platform::MemDisk;
 
@@ -117,10 +120,10 @@ struct Node {
     applied: usize,
     /// The checkpoint of written bytes that a crash would leave.
     checkpoint: Option<Vec<u8>>,
-    queued_writes: BTreeMap<Arc<[u8]>, VecDeque<(Place, pb::TxnRequest)>>,
+    queued_writes: BTreeMap<Arc<[u8]>, VecDeque<(QueuePosition, pb::TxnRequest)>>,
     proposed: VecDeque<(u64, pb::TxnRequest)>,
-    reservations: BTreeMap<u64, Claim>,
-    in_doubt: Doubts,
+    reservations: BTreeMap<u64, QuotaReservation>,
+    in_doubt: InDoubtReservations,
 }
 
 impl Node {
@@ -132,7 +135,7 @@ impl Node {
             queued_writes: BTreeMap::new(),
             proposed: VecDeque::new(),
             reservations: BTreeMap::new(),
-            in_doubt: Doubts::default(),
+            in_doubt: InDoubtReservations::default(),
         }
     }
 }
@@ -240,7 +243,7 @@ impl Cluster {
         &mut self,
         node_index: usize,
         request: pb::TxnRequest,
-        queue_position: Option<Place>,
+        queue_position: Option<QueuePosition>,
     ) {
         let sharing =
             Sharing { members: self.nodes.len() as u64, request_bytes_max: REQUEST_BYTES };
@@ -249,7 +252,7 @@ impl Cluster {
         let is_neighbour = puts.iter().any(|put| put.key.starts_with(NEIGHBOUR.as_bytes()));
         let outcome = node.member.store.reader().admit(&puts, queue_position, sharing, |_| Ok(()));
         match outcome {
-            Ok(Verdict::Go(reservation)) => {
+            Ok(QuotaDecision::Go(reservation)) => {
                 self.last_id += 1;
                 node.reservations
                     .extend(reservation.map(|reservation| (self.last_id, reservation)));
@@ -257,11 +260,11 @@ impl Cluster {
                 let position = self.rng.below(node.proposed.len() as u64 + 1) as usize;
                 node.proposed.insert(position, (self.last_id, request));
             }
-            Ok(Verdict::Wait(queue_position)) => {
+            Ok(QuotaDecision::Wait(queue_position)) => {
                 let queue =
                     node.queued_writes.entry(Arc::clone(queue_position.prefix())).or_default();
-                let position =
-                    queue.partition_point(|(other, _)| other.number() < queue_position.number());
+                let position = queue
+                    .partition_point(|(other, _)| other.sequence() < queue_position.sequence());
                 queue.insert(position, (queue_position, request));
             }
             Err(error) => {

@@ -45,9 +45,9 @@ impl Path {
         }
     }
 
-    fn add(&mut self, connection: u32, bytes: usize, reach: Reach) -> u64 {
+    fn add(&mut self, connection: u32, bytes: usize, key_scope: KeyScope) -> u64 {
         self.last_id += 1;
-        let call = Put { id: self.last_id, connection, data: self.value.slice(..bytes), reach };
+        let call = Put { id: self.last_id, connection, data: self.value.slice(..bytes), key_scope };
         let Harness { admission, state, now } = &mut self.harness;
         admission.add(self.last_id, call, "", false, state, *now).expect("memory");
         self.last_id
@@ -64,7 +64,7 @@ impl Path {
             let committed = self.link_free_at + self.delay;
             self.apply_free_at = self.apply_free_at.max(committed) + self.apply_time;
             let mut done = self.apply_free_at;
-            if call.reach == Reach::LongRange {
+            if call.key_scope == KeyScope::LongRange {
                 done = self.scans_free_at.max(done) + self.scan_time;
                 self.scans_free_at = done;
             }
@@ -76,7 +76,7 @@ impl Path {
         while let Some(&(_, id)) = self.results.first().filter(|(at, _)| *at <= *now) {
             self.results.pop_first();
             state.apply_time += self.apply_time;
-            let is_scan = admission.get(id).is_some_and(|put| put.reach == Reach::LongRange);
+            let is_scan = admission.get(id).is_some_and(|put| put.key_scope == KeyScope::LongRange);
             let apply_time = self.apply_time + self.scan_time * u32::from(is_scan);
             applied.extend(admission.take_applied(id, apply_time, state, *now));
         }
@@ -84,9 +84,9 @@ impl Path {
     }
 
     /// Sends writes at once, each on a connection of its own, and returns how long they take.
-    fn burst(&mut self, count: u32, bytes: usize, reach: Reach) -> Duration {
+    fn burst(&mut self, count: u32, bytes: usize, key_scope: KeyScope) -> Duration {
         let started_at = self.harness.now;
-        (1..=count).for_each(|connection| _ = self.add(connection, bytes, reach));
+        (1..=count).for_each(|connection| _ = self.add(connection, bytes, key_scope));
         let mut open = count as usize;
         while open > 0 {
             open -= self.step().iter().filter(|put| put.connection > 0).count();
@@ -100,7 +100,7 @@ impl Path {
         &mut self,
         count: usize,
         bytes: usize,
-        reach: Reach,
+        key_scope: KeyScope,
         time: Duration,
     ) -> (u32, Duration) {
         let open = self
@@ -110,19 +110,19 @@ impl Path {
             .values()
             .filter(|write| write.call.connection == 1)
             .count();
-        (open..count).for_each(|_| _ = self.add(1, bytes, reach));
+        (open..count).for_each(|_| _ = self.add(1, bytes, key_scope));
         let end = self.harness.now + time;
-        let mut small = (self.add(0, 100, Reach::Keys), self.harness.now);
+        let mut small = (self.add(0, 100, KeyScope::Keys), self.harness.now);
         let mut done = 0;
         let mut longest = Duration::ZERO;
         while self.harness.now < end {
             for write in self.step() {
                 if write.connection == 1 {
                     done += 1;
-                    self.add(1, bytes, reach);
+                    self.add(1, bytes, key_scope);
                 } else if write.id == small.0 {
                     longest = longest.max(self.harness.now - small.1);
-                    small = (self.add(0, 100, Reach::Keys), self.harness.now);
+                    small = (self.add(0, 100, KeyScope::Keys), self.harness.now);
                 }
             }
         }
@@ -133,16 +133,17 @@ impl Path {
 #[test]
 fn a_burst_of_any_kind_shares_its_round_trips() {
     for delay in [20, 100, 400, 1200].map(|ms| ms * MS) {
-        for (bytes, reach) in [(100, Reach::Keys), (15_000, Reach::Keys), (100, Reach::ShortRange)]
+        for (bytes, key_scope) in
+            [(100, KeyScope::Keys), (15_000, KeyScope::Keys), (100, KeyScope::ShortRange)]
         {
             // The member may have been idle, or other writes may be going on.
             for before in [Duration::ZERO, 5 * SECOND] {
                 let mut path = Path::new(delay, 1000 * MB);
-                path.saturate(0, 0, Reach::Keys, before);
-                let apply_time = path.burst(1000, bytes, reach);
+                path.saturate(0, 0, KeyScope::Keys, before);
+                let apply_time = path.burst(1000, bytes, key_scope);
                 assert!(
                     apply_time <= 2 * delay + 100 * MS,
-                    "{apply_time:?}: {delay:?}, {bytes}, {reach:?}"
+                    "{apply_time:?}: {delay:?}, {bytes}, {key_scope:?}"
                 );
             }
         }
@@ -152,7 +153,7 @@ fn a_burst_of_any_kind_shares_its_round_trips() {
 #[test]
 fn long_ranges_of_many_connections_wait_for_apply_and_not_for_each_other() {
     let mut path = Path::new(400 * MS, 1000 * MB);
-    let apply_time = path.burst(200, 100, Reach::LongRange);
+    let apply_time = path.burst(200, 100, KeyScope::LongRange);
     // They leave at the pace of the millisecond that is assumed for each, and share one delay.
     assert!(apply_time <= path.delay + 210 * MS, "{apply_time:?}");
 }
@@ -164,11 +165,11 @@ fn scans_that_run_beside_apply_always_leave_space_for_small_writes() {
         for quiet in [Duration::ZERO, 10 * SECOND] {
             let mut path = Path::new(delay, 1000 * MB);
             path.scan_time = scan;
-            (0..5).for_each(|_| _ = path.add(1, 100, Reach::LongRange));
+            (0..5).for_each(|_| _ = path.add(1, 100, KeyScope::LongRange));
             while path.harness.now < quiet {
-                path.step().iter().for_each(|_| _ = path.add(1, 100, Reach::LongRange));
+                path.step().iter().for_each(|_| _ = path.add(1, 100, KeyScope::LongRange));
             }
-            let (done, longest) = path.saturate(5, 100, Reach::LongRange, 60 * SECOND);
+            let (done, longest) = path.saturate(5, 100, KeyScope::LongRange, 60 * SECOND);
             assert!(
                 done > 10 && longest <= delay + 2 * MS,
                 "{longest:?}: {delay:?}, {scan:?}, {quiet:?}"
@@ -181,10 +182,10 @@ fn scans_that_run_beside_apply_always_leave_space_for_small_writes() {
 fn the_window_follows_a_delay_that_starts_under_load() {
     for delay in [100 * MS, 400 * MS, 1200 * MS] {
         let mut path = Path::new(MS, 200 * MB);
-        path.saturate(200, 50_000, Reach::Keys, SECOND);
+        path.saturate(200, 50_000, KeyScope::Keys, SECOND);
         path.delay = delay;
-        path.saturate(200, 50_000, Reach::Keys, 5 * SECOND);
-        let (done, _) = path.saturate(200, 50_000, Reach::Keys, 60 * delay);
+        path.saturate(200, 50_000, KeyScope::Keys, 5 * SECOND);
+        let (done, _) = path.saturate(200, 50_000, KeyScope::Keys, 60 * delay);
         assert!(done >= 200 * 60 * 8 / 10, "{done} writes in 60 delays of {delay:?}");
     }
 }
@@ -193,8 +194,8 @@ fn the_window_follows_a_delay_that_starts_under_load() {
 fn a_queue_on_the_way_does_not_grow_the_window_without_end() {
     for (delay, megabytes) in [(MS, 300), (MS, 50), (50 * MS, 10)] {
         let mut path = Path::new(delay, megabytes * MB);
-        path.saturate(500, 100_000, Reach::Keys, 10 * SECOND);
-        let (done, longest) = path.saturate(500, 100_000, Reach::Keys, 20 * SECOND);
+        path.saturate(500, 100_000, KeyScope::Keys, 10 * SECOND);
+        let (done, longest) = path.saturate(500, 100_000, KeyScope::Keys, 20 * SECOND);
         let min_window = delay + Duration::from_secs_f64(WINDOW as f64 / (megabytes * MB) as f64);
         assert!(longest <= 8 * min_window, "{longest:?} at {megabytes} MB/s");
         assert!(done as usize >= megabytes * 10 * 20 * 8 / 10, "{done} at {megabytes} MB/s");
@@ -205,10 +206,10 @@ fn a_queue_on_the_way_does_not_grow_the_window_without_end() {
 fn the_queue_of_other_windows_is_not_taken_for_network_delay() {
     for (delay, queued, windows_max) in [(MS, 30 * MS, 1), (20 * MS, 80 * MS, 3)] {
         let mut path = Path::new(delay, 1000 * MB);
-        path.saturate(500, 100_000, Reach::Keys, 3 * SECOND);
+        path.saturate(500, 100_000, KeyScope::Keys, 3 * SECOND);
         path.delay = queued;
         for _ in 0..30 {
-            path.saturate(500, 100_000, Reach::Keys, SECOND);
+            path.saturate(500, 100_000, KeyScope::Keys, SECOND);
             assert!(path.harness.admission.window.in_flight() <= windows_max * WINDOW, "{delay:?}");
         }
     }
@@ -217,10 +218,10 @@ fn the_queue_of_other_windows_is_not_taken_for_network_delay() {
 #[test]
 fn a_short_stall_leaves_the_window_minimal() {
     let mut path = Path::new(MS, 300 * MB);
-    path.saturate(50, MB, Reach::Keys, 3 * SECOND);
+    path.saturate(50, MB, KeyScope::Keys, 3 * SECOND);
     path.link_free_at += 500 * MS;
     for _ in 0..200 {
-        path.saturate(50, MB, Reach::Keys, 10 * MS);
+        path.saturate(50, MB, KeyScope::Keys, 10 * MS);
         assert!(path.harness.admission.window.in_flight() <= WINDOW);
     }
 }
@@ -229,8 +230,8 @@ fn a_short_stall_leaves_the_window_minimal() {
 fn time_in_apply_is_no_delay() {
     let mut path = Path::new(MS, 1000 * MB);
     path.apply_time = 20 * MS;
-    path.saturate(100, 100, Reach::LongRange, SECOND);
-    let (done, longest) = path.saturate(100, 100, Reach::LongRange, 5 * SECOND);
+    path.saturate(100, 100, KeyScope::LongRange, SECOND);
+    let (done, longest) = path.saturate(100, 100, KeyScope::LongRange, 5 * SECOND);
     // Two slow writes are ahead of the small one, which is as slow here.
     assert!(longest <= 4 * path.apply_time && done > 100, "{longest:?}, {done}");
 }
@@ -240,7 +241,7 @@ fn ranges_that_prove_costly_are_charged_while_they_wait() {
     let mut harness = Harness::default();
     harness.put(1..=3, 2, LARGE);
     for id in 4..=1000 {
-        let call = Put { id, connection: 1, data: Bytes::new(), reach: Reach::ShortRange };
+        let call = Put { id, connection: 1, data: Bytes::new(), key_scope: KeyScope::ShortRange };
         harness.admission.add(id, call, "", false, &harness.state, harness.now).expect("memory");
     }
     let first = harness.end_iteration();

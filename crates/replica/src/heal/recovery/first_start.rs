@@ -6,11 +6,11 @@ use cluster::{Cluster, Member};
 use known_bugs::known_bug;
 use platform::Disk;
 
-use super::{Answer, Clearance, Round, Start, Step};
-use crate::heal::Obstacle;
+use super::{Answer, Round, Start, StartupRecovery, Step};
+use crate::heal::Blocker;
 use crate::member_type::MemberType;
 
-impl<D: Disk> Clearance<D> {
+impl<D: Disk> StartupRecovery<D> {
     /// A new cluster has no quorum yet, and neither has one that grows to two voters. Then every
     /// other member must confirm that this one has never run. A majority is not enough, because it
     /// may consist of wiped members.
@@ -31,12 +31,12 @@ impl<D: Disk> Clearance<D> {
             restored_peer = None;
         }
         let wait = |blocker| {
-            Step::Wait(if restored_peer.is_some() { Obstacle::BesideRestored } else { blocker })
+            Step::Wait(if restored_peer.is_some() { Blocker::BesideRestored } else { blocker })
         };
         let shows_earlier_run =
             |list: &&Cluster| local_entries.iter().any(|member| may_have_run(member, list));
         if member_lists.iter().any(shows_earlier_run) {
-            return Ok(wait(Obstacle::NoQuorum));
+            return Ok(wait(Blocker::NoQuorum));
         }
         let is_valid = |response: &Answer| {
             matches!(response, Answer::Empty) || self.member_list(response).is_some()
@@ -73,13 +73,13 @@ impl<D: Disk> Clearance<D> {
                 local_entries.first(),
                 restored_peer.and_then(|response| self.member_list(response)),
             ) {
-                _ if !is_unanimous => wait(Obstacle::Unanswered),
+                _ if !is_unanimous => wait(Blocker::Unanswered),
                 // An initial member would have the same log as the restored member, but not its
                 // data. Without a log it gets a snapshot.
                 (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
                 (Some(member), None) => Step::Start(Start::First(member.id)),
                 (None, _) if self.config.is_founder => Step::Start(Start::Founder),
-                (None, _) => Step::Wait(Obstacle::Unanswered),
+                (None, _) => Step::Wait(Blocker::Unanswered),
             },
         )
     }

@@ -7,9 +7,9 @@ use cluster::{Cluster, Member, cluster_id, member_id};
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType};
 
-use super::{Clearance, CurrentPeer, Round, Step};
+use super::{CurrentPeer, Round, StartupRecovery, Step};
 use crate::heal::journal::Stage;
-use crate::heal::{Obstacle, Refusal, successor};
+use crate::heal::{Blocker, HealRejection, successor};
 use crate::member_type::MemberType;
 
 /// The old ID in [`Stage::Replacing`] for a member that joins. No member has it.
@@ -33,7 +33,7 @@ pub struct Join {
     pub token: Option<String>,
 }
 
-impl<D: Disk> Clearance<D> {
+impl<D: Disk> StartupRecovery<D> {
     /// Lets the member add itself if the cluster does not list it.
     #[must_use]
     pub fn with_join(self, join: Join) -> Self {
@@ -119,18 +119,18 @@ impl<D: Disk> Clearance<D> {
     ) -> io::Result<Step> {
         let cluster = current_peer.cluster;
         let Some(&Join { seed, .. }) = self.join.as_ref().filter(|join| join.is_wanted) else {
-            return Ok(Step::Refuse(Refusal::NotListed));
+            return Ok(Step::Refuse(HealRejection::NotListed));
         };
         if let Some(same_name) = cluster.member_by_name(&self.config.name) {
-            return Ok(Step::Refuse(Refusal::NameTaken(same_name.peer_urls.clone())));
+            return Ok(Step::Refuse(HealRejection::NameTaken(same_name.peer_urls.clone())));
         }
         if self.has_other_token(cluster) {
-            return Ok(Step::Refuse(Refusal::OtherToken(current_peer.url.to_owned())));
+            return Ok(Step::Refuse(HealRejection::OtherToken(current_peer.url.to_owned())));
         }
         // Only the peers' status responses show whether there is a reservation for this member.
-        let has_responded = |_: &Member, url: &str| round.witnesses.contains_key(url);
+        let has_responded = |_: &Member, url: &str| round.peer_responses.contains_key(url);
         if !self.is_joining() && !self.has_quorum(cluster, round, has_responded) {
-            return Ok(Step::Wait(Obstacle::Unlisted));
+            return Ok(Step::Wait(Blocker::Unlisted));
         }
         let member_type =
             if self.config.is_standby { MemberType::Learner } else { MemberType::Voter };

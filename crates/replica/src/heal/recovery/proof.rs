@@ -6,12 +6,12 @@ use std::io;
 use cluster::{Cluster, Member};
 use platform::Disk;
 
-use super::{Clearance, CurrentPeer, Round, Start, Step};
+use super::{CurrentPeer, Round, Start, StartupRecovery, Step};
 use crate::heal::journal::Stage;
 use crate::heal::peer_report::{LocalState, Relation};
-use crate::heal::{Obstacle, PeerHash, Witness};
+use crate::heal::{Blocker, PeerHash, PeerResponses};
 
-impl<D: Disk> Clearance<D> {
+impl<D: Disk> StartupRecovery<D> {
     /// Replaces the compaction hash of this member's data by its ordinary hash in all responses.
     /// Both stand for the same data.
     pub(super) fn normalize_hashes(&self, round: &mut Round) {
@@ -22,7 +22,7 @@ impl<D: Disk> Clearance<D> {
         else {
             return;
         };
-        for response in round.witnesses.values_mut().flat_map(|peer| &mut peer.hashes) {
+        for response in round.peer_responses.values_mut().flat_map(|peer| &mut peer.hashes) {
             if *response == Some(PeerHash::Known(compacted)) {
                 *response = Some(PeerHash::Known(local_hash));
             }
@@ -37,11 +37,11 @@ impl<D: Disk> Clearance<D> {
         round: &Round,
         current_peer: Option<&CurrentPeer<'_>>,
     ) -> io::Result<Option<Step>> {
-        let relation = |url: &str| self.relation(round.witnesses.get(url)?);
+        let relation = |url: &str| self.relation(round.peer_responses.get(url)?);
         let is_ahead = self.is_ahead(round);
         if self.is_data_proven_replicated {
             let is_last_copy = self.unverified_copy.is_some() && is_ahead;
-            return Ok(if is_last_copy { Some(Step::Wait(Obstacle::OtherHistory)) } else { None });
+            return Ok(if is_last_copy { Some(Step::Wait(Blocker::OtherHistory)) } else { None });
         }
         let has_all_local_data = |_: &Member, url: &str| relation(url) == Some(Relation::Contains);
         let is_data_proven_replicated = current_peer
@@ -51,7 +51,7 @@ impl<D: Disk> Clearance<D> {
         let has_diverged_peer = !is_data_proven_replicated
             && same_cluster_responses().any(|(url, _)| relation(url) == Some(Relation::Differs));
         let have_all_responded =
-            same_cluster_responses().all(|(url, _)| round.witnesses.contains_key(url));
+            same_cluster_responses().all(|(url, _)| round.peer_responses.contains_key(url));
         // A cluster that has overtaken this member and compacted no longer shows the difference,
         // and would overwrite its data.
         let is_unrelated =
@@ -67,7 +67,7 @@ impl<D: Disk> Clearance<D> {
             && let Some((id, list)) = self.find_newer_peer(round)
         {
             if !self.is_next_to_rejoin(round) {
-                return Ok(Some(Step::Wait(Obstacle::Overtaken)));
+                return Ok(Some(Step::Wait(Blocker::Overtaken)));
             }
             self.prepare_quarantine()?;
             self.journal.advance(Stage::DiscardingBackup { id }, list);
@@ -87,17 +87,17 @@ impl<D: Disk> Clearance<D> {
                 self.set_stage(Stage::Healthy)?;
                 return Ok(Some(Step::Start(Start::Ordinary)));
             }
-            Stage::Isolated => return Ok(Some(Step::Wait(Obstacle::OtherHistory))),
+            Stage::Isolated => return Ok(Some(Step::Wait(Blocker::OtherHistory))),
             // The entries or the removal that have stopped this member are not of its history.
             Stage::Lost | Stage::Removed if has_diverged_peer => self.set_stage(Stage::Isolated)?,
             _ => self.is_data_proven_replicated = is_data_proven_replicated,
         }
-        Ok(if has_diverged_peer { Some(Step::Wait(Obstacle::OtherHistory)) } else { None })
+        Ok(if has_diverged_peer { Some(Step::Wait(Blocker::OtherHistory)) } else { None })
     }
 
     fn shares_a_term_with_quorum(&self, cluster: &Cluster, round: &Round) -> bool {
         self.has_quorum(cluster, round, |_, url| {
-            let remote = round.witnesses.get(url).and_then(|peer| peer.testimony.as_ref());
+            let remote = round.peer_responses.get(url).and_then(|peer| peer.peer_report.as_ref());
             let (Some(remote), Some(local)) = (remote, &self.local_data) else { return false };
             remote.history.shares_a_term_with(&local.history)
         })
@@ -108,7 +108,7 @@ impl<D: Disk> Clearance<D> {
     fn must_stay_isolated(&self, round: &Round) -> bool {
         let Some(local_data) = &self.local_data else { return false };
         let diverged_peer = |url: &String| {
-            round.witnesses.get(url).filter(|peer| {
+            round.peer_responses.get(url).filter(|peer| {
                 peer.conflicts_with(&local_data.history)
                     || self.relation(peer) == Some(Relation::Differs)
             })
@@ -129,17 +129,19 @@ impl<D: Disk> Clearance<D> {
     fn find_newer_peer<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
         let local_data = self.local_data.as_ref().filter(|data| data.is_restored())?;
         let ids = local_data.wal.as_ref()?.ids;
-        if !round.witnesses.values().all(|peer| peer.conflicts_with(&local_data.history)) {
+        if !round.peer_responses.values().all(|peer| peer.conflicts_with(&local_data.history)) {
             return None;
         }
         // Without data, the member would follow whichever history elects a leader first.
-        let histories = || round.witnesses.values().filter_map(|peer| peer.testimony.as_ref());
+        let histories =
+            || round.peer_responses.values().filter_map(|peer| peer.peer_report.as_ref());
         let have_several_histories = histories()
             .any(|one| histories().any(|other| other.history.conflicts_with(&one.history)));
         if have_several_histories {
             return None;
         }
-        let mut sources = round.witnesses.iter().filter(|(_, peer)| peer.has_hash(local_data.hash));
+        let mut sources =
+            round.peer_responses.iter().filter(|(_, peer)| peer.has_hash(local_data.hash));
         sources.find_map(|(url, _)| {
             let list = self.member_list(round.answers.get(url)?)?;
             let is_listed = list.member(ids.node_id).is_some_and(|member| self.is_local(member));
@@ -158,13 +160,14 @@ impl<D: Disk> Clearance<D> {
     /// Whether a quorum of the others lacks changes that this member holds.
     pub(super) fn is_ahead(&self, round: &Round) -> bool {
         let lacks_local_changes = |_: &Member, url: &str| {
-            round.witnesses.get(url).and_then(|peer| self.relation(peer)) == Some(Relation::Differs)
+            round.peer_responses.get(url).and_then(|peer| self.relation(peer))
+                == Some(Relation::Differs)
         };
         self.current_peer(round)
             .is_some_and(|peer| self.has_quorum(peer.cluster, round, lacks_local_changes))
     }
 
-    fn relation(&self, peer: &Witness) -> Option<Relation> {
+    fn relation(&self, peer: &PeerResponses) -> Option<Relation> {
         let local_data = self.local_data.as_ref().or(self.unverified_copy.as_ref())?;
         // A restored backup stays, because the operator may be about to restore the others.
         let has_same_data = peer.has_hash(local_data.hash) && !local_data.has_unapplied;

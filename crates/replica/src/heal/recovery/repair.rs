@@ -3,16 +3,16 @@
 use std::io;
 use std::time::Duration;
 
-use backend::{Hole, Mender};
+use backend::{CorruptedPage, PageRepairer};
 use bytes::Bytes;
 use cluster::Member;
 use platform::Disk;
 
-use super::{Clearance, CurrentPeer, Round, Start, Step};
+use super::{CurrentPeer, Round, Start, StartupRecovery, Step};
 use crate::heal::copy::DatabaseCopy;
 use crate::heal::journal::Stage;
 use crate::heal::local_data::IntactWal;
-use crate::heal::{Obstacle, Witness};
+use crate::heal::{Blocker, PeerResponses};
 
 /// After this many copies that have not helped, the cause is not in the database, and the member is
 /// replaced.
@@ -27,30 +27,30 @@ pub(super) struct Repair {
     /// The database, if it opens. It is locked.
     reader: Option<backend::Reader>,
     /// Set if the member has stopped because of corrupted pages.
-    page_repairer: Option<Mender>,
+    page_repairer: Option<PageRepairer>,
     failed_copies: u32,
     next_copy_at: Duration,
 }
 
 impl Repair {
     pub(super) fn new(file: Option<bolt::ReadTx>, may_repair: bool) -> Self {
-        let page_repairer = if may_repair { file.clone().map(Mender::new) } else { None };
+        let page_repairer = if may_repair { file.clone().map(PageRepairer::new) } else { None };
         Self {
             reader: file.map(backend::Reader::of_file),
-            page_repairer: page_repairer.filter(|repairer| !repairer.holes().is_empty()),
+            page_repairer: page_repairer.filter(|repairer| !repairer.corrupted_pages().is_empty()),
             ..Self::default()
         }
     }
 
     pub(super) fn is_repaired(&self) -> bool {
-        self.page_repairer.as_ref().is_some_and(|repairer| repairer.holes().is_empty())
+        self.page_repairer.as_ref().is_some_and(|repairer| repairer.corrupted_pages().is_empty())
     }
 }
 
-impl<D: Disk> Clearance<D> {
+impl<D: Disk> StartupRecovery<D> {
     /// A reader from which this member serves other corrupted members while it waits. It cannot
     /// start until the reader is dropped.
-    pub fn rows(&self) -> Option<backend::Reader> {
+    pub fn records(&self) -> Option<backend::Reader> {
         self.repair.reader.clone()
     }
 
@@ -60,19 +60,19 @@ impl<D: Disk> Clearance<D> {
     }
 
     /// The pages that are still corrupted.
-    pub fn holes(&self) -> &[Hole] {
-        self.repair.page_repairer.as_ref().map_or(&[], Mender::holes)
+    pub fn corrupted_pages(&self) -> &[CorruptedPage] {
+        self.repair.page_repairer.as_ref().map_or(&[], PageRepairer::corrupted_pages)
     }
 
     /// Repairs pages with the records of the other members, and returns them. `send_request` takes
-    /// a URL and a request, as in [`Mender::mend`]. The owner calls this before each round.
+    /// a URL and a request, as in [`PageRepairer::mend`]. The owner calls this before each round.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn mend(
+    pub fn repair(
         &mut self,
         mut send_request: impl FnMut(&str, Bytes) -> Option<Bytes>,
-    ) -> io::Result<Vec<Hole>> {
+    ) -> io::Result<Vec<CorruptedPage>> {
         let mut urls = Vec::from_iter(self.urls());
         urls.retain(|url| !self.config.peer_urls.contains(url));
         // Learners come last, since they may be in a site that is distant or down.
@@ -87,7 +87,7 @@ impl<D: Disk> Clearance<D> {
         let mut repaired = Vec::new();
         for url in urls {
             let rebuilt = page_repairer
-                .mend(|request| send_request(&url, request))
+                .repair(|request| send_request(&url, request))
                 .map_err(io::Error::other)?;
             repaired.extend(rebuilt);
         }
@@ -115,8 +115,8 @@ impl<D: Disk> Clearance<D> {
             && wal_state.ids.node_id == listed_member.id
             && wal_state.ids.cluster_id == current_peer.cluster.id();
         let urls = current_peer.cluster.voters().flat_map(|voter| &voter.peer_urls);
-        let mut sources: Vec<(&String, &Witness)> = urls
-            .filter_map(|url| round.witnesses.get_key_value(url))
+        let mut sources: Vec<(&String, &PeerResponses)> = urls
+            .filter_map(|url| round.peer_responses.get_key_value(url))
             .filter(|(_, peer)| peer.repairs() && !peer.conflicts_with(&local_data.history))
             .collect();
         if !may_copy || sources.is_empty() {
@@ -127,7 +127,7 @@ impl<D: Disk> Clearance<D> {
         let is_due = round.elapsed >= self.repair.next_copy_at;
         Some(match sources.get(source_index) {
             Some((url, _)) if is_due => Step::Copy(String::clone(url)),
-            _ => Step::Wait(Obstacle::NoCopy),
+            _ => Step::Wait(Blocker::NoCopy),
         })
     }
 
@@ -146,14 +146,14 @@ impl<D: Disk> Clearance<D> {
             repair.next_copy_at =
                 round.elapsed + COPY_BACKOFF * (1 << repair.failed_copies.min(DOUBLINGS_MAX));
             repair.failed_copies = repair.failed_copies.saturating_add(1);
-            return Ok(Step::Wait(Obstacle::NoCopy));
+            return Ok(Step::Wait(Blocker::NoCopy));
         };
         copy.install(&self.files, &wal_state)?;
         let meta = &mut self.journal.meta;
         meta.history.replace_by(copy.applied);
         let peers_with_same_hash =
-            round.witnesses.values().filter(|peer| peer.has_hash(Some(copy.hash)));
-        for report in peers_with_same_hash.filter_map(|peer| peer.testimony.as_ref()) {
+            round.peer_responses.values().filter(|peer| peer.has_hash(Some(copy.hash)));
+        for report in peers_with_same_hash.filter_map(|peer| peer.peer_report.as_ref()) {
             meta.history.adopt(&report.history);
         }
         meta.confirmed_hash = None;
@@ -167,15 +167,15 @@ impl<D: Disk> Clearance<D> {
     /// corrupted, since they wait for this member's vote.
     fn is_confirmed(&self, copy: &DatabaseCopy, round: &Round) -> bool {
         let Some(CurrentPeer { cluster, .. }) = self.current_peer(round) else { return false };
-        let peer = |url: &str| round.witnesses.get(url);
-        let agrees = |peer: &Witness| peer.has_hash(Some(copy.hash));
-        let is_corrupted = |peer: &Witness| !peer.is_healthy() && peer.has_any_hash();
+        let peer = |url: &str| round.peer_responses.get(url);
+        let agrees = |peer: &PeerResponses| peer.has_hash(Some(copy.hash));
+        let is_corrupted = |peer: &PeerResponses| !peer.is_healthy() && peer.has_any_hash();
         let agrees_or_is_corrupted = |voter: &Member| {
             let mut responses = voter.peer_urls.iter().filter_map(|url| peer(url));
             responses.any(|peer| agrees(peer) || is_corrupted(peer))
         };
         let has_healthy_match =
-            round.witnesses.values().any(|peer| agrees(peer) && peer.is_healthy());
+            round.peer_responses.values().any(|peer| agrees(peer) && peer.is_healthy());
         let mut others = cluster.voters().filter(|voter| !self.is_local(voter));
         let is_tie_decided = has_healthy_match && others.all(agrees_or_is_corrupted);
         is_tie_decided || self.has_quorum(cluster, round, |_, url| peer(url).is_some_and(agrees))

@@ -14,14 +14,14 @@ use platform::Disk;
 
 use super::first_start::may_have_run;
 use super::join::initial_members;
-use super::{Answer, Clearance, Round};
-use crate::heal::Obstacle;
+use super::{Answer, Round, StartupRecovery};
+use crate::heal::Blocker;
 use crate::member_type::MemberType;
 
 /// The maximum number of cluster IDs to track. Healthy members never report this many.
 const CLUSTER_IDS_MAX: usize = 256;
 
-impl<D: Disk> Clearance<D> {
+impl<D: Disk> StartupRecovery<D> {
     fn knows_cluster(&self) -> bool {
         self.journal.cluster_id != 0
     }
@@ -37,7 +37,7 @@ impl<D: Disk> Clearance<D> {
         let mut round = round.clone();
         if !self.knows_cluster() && !self.follows_unlisted_peers(&round) {
             round.answers.retain(|url, _| !self.unlisted_urls.contains(url));
-            round.witnesses.retain(|url, _| !self.unlisted_urls.contains(url));
+            round.peer_responses.retain(|url, _| !self.unlisted_urls.contains(url));
         }
         round
     }
@@ -123,7 +123,7 @@ impl<D: Disk> Clearance<D> {
         &self,
         round: &Round,
         has_unqueried: bool,
-    ) -> Option<Obstacle> {
+    ) -> Option<Blocker> {
         if known_bug!("heal-rejoins-fenced-cluster") {
             return None;
         }
@@ -137,9 +137,9 @@ impl<D: Disk> Clearance<D> {
         let candidates = round.answers.values().filter_map(Answer::cluster).filter(is_candidate);
         let ids: BTreeSet<u64> = candidates.map(Cluster::id).collect();
         if ids.len() > 1 {
-            return Some(Obstacle::TwoClusters);
+            return Some(Blocker::TwoClusters);
         }
-        if has_unqueried { Some(Obstacle::Unasked) } else { None }
+        if has_unqueried { Some(Blocker::Unasked) } else { None }
     }
 
     /// What keeps a member that may be of the standby site from getting new data in `cluster`,
@@ -150,7 +150,7 @@ impl<D: Disk> Clearance<D> {
         cluster: &Cluster,
         listed_member: Option<&Member>,
         round: &Round,
-    ) -> Option<Obstacle> {
+    ) -> Option<Blocker> {
         let is_learner = listed_member
             .is_some_and(|member| MemberType::for_successor_of(member) == MemberType::Learner);
         // A switchover promotes standbys, and may have ended in a failover. Initial members have
@@ -169,11 +169,11 @@ impl<D: Disk> Clearance<D> {
             return None;
         }
         if self.is_superseded(cluster, round) {
-            return Some(Obstacle::TakenOver);
+            return Some(Blocker::TakenOver);
         }
         if is_standby_without_cluster && round.elapsed < self.config.patience / 2 {
             // Unlisted peers may still be about to connect.
-            return Some(Obstacle::Unasked);
+            return Some(Blocker::Unasked);
         }
         if self.knows_cluster() || listed_member.is_none() {
             return None;
@@ -196,7 +196,7 @@ impl<D: Disk> Clearance<D> {
             cluster.members().filter(|other| other.is_started() && !self.is_local(other));
         let is_unverified =
             others.any(|other| may_share_site(other) && !other.peer_urls.iter().any(is_reachable));
-        if is_unverified { Some(Obstacle::SilentPartner) } else { None }
+        if is_unverified { Some(Blocker::SilentPartner) } else { None }
     }
 
     /// Whether a failover has fenced this cluster.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use platform::{Disk, File, MemDisk, Open, Operation};
 use replica::boot::Files;
-use replica::heal::{Facts, History};
+use replica::heal::{History, MemberState};
 
 use super::{RunningMember, cluster, stopped_files};
 
@@ -19,7 +19,9 @@ fn fill(files: &Files<MemDisk>) {
 
 fn poll_later(running: &mut RunningMember) {
     let uptime = Duration::from_secs(10);
-    running.with_facts(|monitor, facts| monitor.poll(Facts { uptime, ..facts })).expect("a poll");
+    running
+        .with_facts(|monitor, facts| monitor.poll(MemberState { uptime, ..facts }))
+        .expect("a poll");
 }
 
 /// Whether a new process takes the origin of the data as known.
@@ -83,7 +85,8 @@ fn a_known_origin_is_revoked_on_a_full_disk_or_the_member_stops() {
     rewritten.start_at(raft::EntryId { term: 2, index: 20 }, 9);
     rewritten.start_at(raft::EntryId { term: 3, index: 10 }, 9);
     let mut poll = || {
-        running.with_facts(|monitor, facts| monitor.poll(Facts { history: &rewritten, ..facts }))
+        running
+            .with_facts(|monitor, facts| monitor.poll(MemberState { history: &rewritten, ..facts }))
     };
 
     fill(&files);

@@ -33,8 +33,8 @@ fn moved_from(voters: &[u64], mut cluster: Cluster) -> Cluster {
 }
 
 /// A member whose `--initial-cluster` names these others.
-fn applicant(id: u64, named: &[u64]) -> Applicant {
-    Applicant {
+fn startup_config(id: u64, named: &[u64]) -> StartupConfig {
+    StartupConfig {
         name: format!("m{id}"),
         peer_urls: vec![url(id)],
         is_founder: false,
@@ -45,19 +45,19 @@ fn applicant(id: u64, named: &[u64]) -> Applicant {
     }
 }
 
-fn wiped(id: u64, named: &[u64]) -> Clearance<MemDisk> {
-    Clearance::new(empty_files(), applicant(id, named)).expect("a clearance")
+fn wiped(id: u64, named: &[u64]) -> StartupRecovery<MemDisk> {
+    StartupRecovery::new(empty_files(), startup_config(id, named)).expect("a clearance")
 }
 
 /// The cluster to which the member `local` makes its first proposal, or else what it waits for. All
 /// members of `sides` dial it, and respond to its queries.
 fn outcome(
-    mut recovery: Clearance<MemDisk>,
+    mut recovery: StartupRecovery<MemDisk>,
     local: u64,
     sides: &[Side<'_>],
     adjust: impl Fn(&mut Round),
-) -> Result<u64, Obstacle> {
-    let mut last = Obstacle::Unasked;
+) -> Result<u64, Blocker> {
+    let mut last = Blocker::Unasked;
     for second in 0..6 {
         let elapsed = Duration::from_secs(second);
         let cluster_version = Some(cluster::Version::new(3, 7, 0));
@@ -75,7 +75,7 @@ fn outcome(
                 let has_served = list.members().any(Member::is_published);
                 let response = if has_served { Answer::Current } else { Answer::Stale };
                 round.answers.insert(url(id), response(list.clone()));
-                round.witnesses.insert(url(id), peer_report(has_served, PeerHash::Compacted));
+                round.peer_responses.insert(url(id), peer_report(has_served, PeerHash::Compacted));
                 round.quorate_urls.insert(url(id));
                 round.standby_urls.extend((id > 3).then(|| url(id)));
             }
@@ -91,7 +91,7 @@ fn outcome(
 }
 
 /// The outcome for a member that has lost its disk.
-fn heal(id: u64, named: &[u64], sides: &[Side<'_>]) -> Result<u64, Obstacle> {
+fn heal(id: u64, named: &[u64], sides: &[Side<'_>]) -> Result<u64, Blocker> {
     outcome(wiped(id, named), id, sides, |_| {})
 }
 
@@ -103,15 +103,15 @@ fn report_failover(round: &mut Round) {
 fn a_member_that_sees_two_clusters_joins_neither_until_its_flags_name_one() {
     let new_list = new(&[4, 5, 6]);
     let both: [Side<'_>; 2] = [(&[1, 2, 3], &old()), (&[5, 6], &new_list)];
-    assert_eq!(heal(4, &[1, 2, 3], &both), Err(Obstacle::TwoClusters));
-    assert_eq!(heal(4, &[1, 2, 3, 5, 6], &both), Err(Obstacle::TwoClusters));
+    assert_eq!(heal(4, &[1, 2, 3], &both), Err(Blocker::TwoClusters));
+    assert_eq!(heal(4, &[1, 2, 3, 5, 6], &both), Err(Blocker::TwoClusters));
     assert_eq!(heal(4, &[5, 6], &both), Ok(new_list.id()));
     assert_eq!(heal(4, &[1, 2, 3, 5, 6], &both[1..]), Ok(new_list.id()));
 
     let without_data: [Side<'_>; 2] = [(&[1, 2, 3, 6], &old()), (&[5], &new(&[]))];
-    assert_eq!(heal(4, &[1, 2, 3], &without_data), Err(Obstacle::TwoClusters));
+    assert_eq!(heal(4, &[1, 2, 3], &without_data), Err(Blocker::TwoClusters));
     let primary_site: [Side<'_>; 2] = [(&[2, 3], &old()), (&[4, 5, 6], &new_list)];
-    assert_eq!(heal(1, &[2, 3], &primary_site), Err(Obstacle::TwoClusters));
+    assert_eq!(heal(1, &[2, 3], &primary_site), Err(Blocker::TwoClusters));
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn a_wiped_standby_waits_for_all_with_which_it_may_have_failed_over() {
     ];
     for (voters, learners, running, heals) in cases {
         let found = heal(4, running, &[(running, &list(OLD, voters, learners))]);
-        let expected = if heals { Ok(OLD) } else { Err(Obstacle::SilentPartner) };
+        let expected = if heals { Ok(OLD) } else { Err(Blocker::SilentPartner) };
         assert_eq!(found, expected, "{voters:?} {running:?}");
     }
 
@@ -148,7 +148,7 @@ fn a_wiped_standby_waits_for_all_with_which_it_may_have_failed_over() {
 #[test]
 fn a_member_of_the_standby_site_does_not_return_to_a_fenced_cluster() {
     let all: [Side<'_>; 1] = [(&[1, 2, 3, 5, 6], &old())];
-    assert_eq!(outcome(wiped(4, &[1]), 4, &all, report_failover), Err(Obstacle::TakenOver));
+    assert_eq!(outcome(wiped(4, &[1]), 4, &all, report_failover), Err(Blocker::TakenOver));
 
     // It has failed over alone, and only incoming connections from later members show that.
     let grown = new(&[4, 8, 9]);
@@ -157,7 +157,7 @@ fn a_member_of_the_standby_site_does_not_return_to_a_fenced_cluster() {
             [(&[1, 2, 3], &list(OLD, &[1, 2, 3], &learners)), (&[8, 9], &grown)];
         let join = Join { incarnation: String::new(), is_wanted: true, seed: 1, token: None };
         let recovery = wiped(4, &[1, 2, 3]).with_join(join);
-        assert_eq!(outcome(recovery, 4, &sides, |_| {}), Err(Obstacle::TakenOver));
+        assert_eq!(outcome(recovery, 4, &sides, |_| {}), Err(Blocker::TakenOver));
     }
 }
 
@@ -172,23 +172,23 @@ fn a_voter_heals_while_the_standby_site_is_down() {
     let as_etcd = |round: &mut Round| round.quorate_urls.retain(|peer_url| *peer_url != url(4));
     assert_eq!(
         outcome(wiped(1, &[2, 3]), 1, &beside_etcd, as_etcd),
-        Err(Obstacle::NoRoom(LearnerLimit::InDoubt(4)))
+        Err(Blocker::NoRoom(LearnerLimit::InDoubt(4)))
     );
 }
 
 #[test]
 fn a_member_without_a_journal_keeps_to_the_cluster_of_its_log() {
     let files = stopped_files(Some(Loss::Entries));
-    let recovery = Clearance::new(files, applicant(1, &[2, 3])).expect("a clearance");
+    let recovery = StartupRecovery::new(files, startup_config(1, &[2, 3])).expect("a clearance");
     let other = list(9, &[1, 2, 3], &[]);
-    assert_eq!(outcome(recovery, 1, &[(&[2, 3], &other)], |_| {}), Err(Obstacle::NoQuorum));
+    assert_eq!(outcome(recovery, 1, &[(&[2, 3], &other)], |_| {}), Err(Blocker::NoQuorum));
 }
 
 #[test]
 fn a_voter_that_was_left_behind_does_not_add_itself_but_a_new_member_does() {
     let moved = moved_from(&[4], cluster());
     let step = |at| join(&empty_files(), at, false, None, &moved);
-    assert!(matches!(step(4), Step::Refuse(Refusal::Barred)));
+    assert!(matches!(step(4), Step::Refuse(HealRejection::Barred)));
     assert_eq!(proposed(&step(5)).change_type, ConfChangeType::AddLearnerNode);
 }
 
@@ -200,8 +200,8 @@ fn a_member_heals_when_all_that_its_flags_name_have_left() {
     for now in [moved, new(&[4, 5, 6]), restored, still_standby] {
         assert_eq!(heal(4, &[1, 2, 3], &[(&[5, 6], &now)]), Ok(now.id()));
     }
-    let last_founder = Applicant { is_founder: true, ..applicant(1, &[2, 3]) };
-    let recovery = Clearance::new(empty_files(), last_founder).expect("a clearance");
+    let last_founder = StartupConfig { is_founder: true, ..startup_config(1, &[2, 3]) };
+    let recovery = StartupRecovery::new(empty_files(), last_founder).expect("a clearance");
     assert_eq!(outcome(recovery, 1, &[(&[8, 9], &list(OLD, &[1, 8, 9], &[]))], |_| {}), Ok(OLD));
 }
 
@@ -217,8 +217,8 @@ fn unlisted_peers_do_not_lead_a_member_away_from_flags_that_may_be_right() {
         Cluster::from_members(OLD, [member(1), member(2), member(3), namesake]),
     ];
     for remote in lists {
-        assert_eq!(heal(4, &[5, 6], &[(&[1, 2, 3], &remote)]), Err(Obstacle::OnlyStrangers));
+        assert_eq!(heal(4, &[5, 6], &[(&[1, 2, 3], &remote)]), Err(Blocker::OnlyStrangers));
     }
     let two: [Side<'_>; 2] = [(&[5, 6], &list(OLD, &[4, 5, 6], &[])), (&[8, 9], &new(&[4, 8, 9]))];
-    assert_eq!(heal(4, &[1], &two), Err(Obstacle::TwoClusters));
+    assert_eq!(heal(4, &[1], &two), Err(Blocker::TwoClusters));
 }

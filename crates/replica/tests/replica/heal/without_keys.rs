@@ -66,7 +66,7 @@ fn a_member_without_a_wal_is_replaced_beside_members_that_have_compacted_the_sam
         let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
         let peers = [2, 3].map(|id| (url(id), peer_report(true, PeerHash::Known(hash)))).into();
         let step =
-            recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
+            recovery.step(&Round { answers: responses, peer_responses: peers, ..Round::default() });
         assert_eq!(matches!(step, Ok(Step::Propose { .. })), is_replaced, "{step:?}");
     }
 }
@@ -80,16 +80,20 @@ fn a_compaction_at_the_confirmed_revision_is_no_corruption() {
     let mut hash_check = |hash, voters: &[u64]| {
         let peers = voters.iter().map(|id| (*id, peer_report(true, PeerHash::Known(hash))));
         let peers = peers.collect();
-        let hash_check =
-            Audit { is_current: true, hashes: vec![hash], witnesses: peers, ..Audit::default() };
+        let hash_check = HashCheck {
+            is_current: true,
+            hashes: vec![hash],
+            peer_responses: peers,
+            ..HashCheck::default()
+        };
         running
-            .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check))
+            .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
             .expect("a journal");
-        running.monitor.verdict()
+        running.monitor.last_result()
     };
-    assert_eq!(hash_check(database.hash(), &[2, 3]), Some(Verdict::Confirmed));
+    assert_eq!(hash_check(database.hash(), &[2, 3]), Some(HashCheckResult::Confirmed));
     database.compact(3);
     database.put();
     database.compact(4);
-    assert_eq!(hash_check(database.hash(), &[]), Some(Verdict::Unknown));
+    assert_eq!(hash_check(database.hash(), &[]), Some(HashCheckResult::Unknown));
 }

@@ -9,7 +9,7 @@ use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode as _;
 use apply::{Applier, Input, Output};
 use prost::Message as _;
-use replica::{LeaseAnswer, LeaseQuestion};
+use replica::{LeaseRequest, LeaseResponse};
 
 use super::*;
 
@@ -27,7 +27,7 @@ struct Leader {
     stalled_writes: Option<Vec<Persist>>,
     /// The followers that respond.
     followers: Vec<u64>,
-    answers: Vec<(u64, LeaseAnswer)>,
+    answers: Vec<(u64, LeaseResponse)>,
     /// The number of revocations in each batch.
     revocation_batches: Vec<usize>,
 }
@@ -54,8 +54,8 @@ fn checkpoint(id: i64, remaining_ttl: i64) -> Bytes {
     request(OpRef::LeaseCheckpoint(&pb::LeaseCheckpointRequest { checkpoints }.encode_to_vec()))
 }
 
-fn renewed(ttl: i64) -> Option<LeaseAnswer> {
-    Some(LeaseAnswer::Alive { remaining: ttl, granted: ttl })
+fn renewed(ttl: i64) -> Option<LeaseResponse> {
+    Some(LeaseResponse::Alive { remaining: ttl, granted: ttl })
 }
 
 impl Leader {
@@ -192,23 +192,23 @@ impl Leader {
         self.run(Event::Propose(proposals));
     }
 
-    fn request(&mut self, query: LeaseQuestion) -> Option<LeaseAnswer> {
+    fn request(&mut self, query: LeaseRequest) -> Option<LeaseResponse> {
         self.answers.clear();
         self.run(Event::Lease { token: 9, question: query });
         self.last_response()
     }
 
-    fn last_response(&self) -> Option<LeaseAnswer> {
+    fn last_response(&self) -> Option<LeaseResponse> {
         self.answers.last().map(|(_, response)| response.clone())
     }
 
-    fn renew(&mut self, id: i64) -> Option<LeaseAnswer> {
-        self.request(LeaseQuestion::Renew(id))
+    fn renew(&mut self, id: i64) -> Option<LeaseResponse> {
+        self.request(LeaseRequest::Renew(id))
     }
 
     fn remaining(&mut self, id: i64) -> i64 {
-        match self.request(LeaseQuestion::TimeToLive(id)) {
-            Some(LeaseAnswer::Alive { remaining, .. }) => remaining,
+        match self.request(LeaseRequest::TimeToLive(id)) {
+            Some(LeaseResponse::Alive { remaining, .. }) => remaining,
             other => panic!("{other:?}"),
         }
     }
@@ -235,8 +235,8 @@ fn a_lease_lasts_for_its_ttl_after_the_last_keep_alive() {
     leader.propose([grant(1, 5), grant(2, 4)]);
     assert_eq!(leader.remaining(1), 4);
     assert_eq!(
-        leader.request(LeaseQuestion::Sort(vec![1, 2])),
-        Some(LeaseAnswer::Sorted(vec![2, 1]))
+        leader.request(LeaseRequest::Sort(vec![1, 2])),
+        Some(LeaseResponse::Sorted(vec![2, 1]))
     );
     leader.wait(3.0);
     // A rejected grant does not count as a keep-alive.
@@ -244,7 +244,7 @@ fn a_lease_lasts_for_its_ttl_after_the_last_keep_alive() {
     assert_eq!(leader.remaining(1), 1);
     assert_eq!(leader.renew(1), renewed(5));
     assert_eq!(leader.ticks_until_end(1), 51);
-    assert_eq!(leader.renew(1), Some(LeaseAnswer::NotFound));
+    assert_eq!(leader.renew(1), Some(LeaseResponse::NotFound));
     assert_eq!(leader.applier.stats().leases_expired, 2);
 }
 
@@ -257,7 +257,7 @@ fn keep_alives_are_served_while_apply_is_stalled() {
     for _ in 0..20 {
         leader.wait(1.0);
         assert_eq!(leader.renew(1), renewed(2));
-        assert_eq!(leader.renew(3), Some(LeaseAnswer::NotFound));
+        assert_eq!(leader.renew(3), Some(LeaseResponse::NotFound));
     }
     assert_eq!(leader.revocation_batches, [1], "rounds do not pile up");
     leader.resume_apply();
@@ -280,7 +280,7 @@ fn keep_alives_are_served_while_the_disk_is_stalled() {
 #[test]
 fn a_response_waits_for_the_entries_about_its_lease() {
     let cases = [
-        (vec![revoke(1)], 1, Some(LeaseAnswer::NotFound)),
+        (vec![revoke(1)], 1, Some(LeaseResponse::NotFound)),
         (vec![revoke(1), grant(1, 9)], 1, renewed(9)),
         (vec![grant(2, 9)], 2, renewed(9)),
         // The second attempt of apply reads this grant, whose field 2 also comes with another wire
@@ -314,8 +314,8 @@ fn a_keep_alive_counts_without_a_quorum_but_is_not_acknowledged() {
     leader.wait(0.5);
     assert_eq!(leader.revocation_batches, [0; 0]);
     leader.wait(2.0);
-    assert_eq!(leader.last_response(), Some(LeaseAnswer::NotPrimary));
-    assert_eq!(leader.renew(1), Some(LeaseAnswer::NotPrimary));
+    assert_eq!(leader.last_response(), Some(LeaseResponse::NotPrimary));
+    assert_eq!(leader.renew(1), Some(LeaseResponse::NotPrimary));
 }
 
 #[test]
@@ -328,7 +328,7 @@ fn only_a_live_lease_is_confirmed_without_a_round_trip() {
     leader.followers.clear();
     assert_eq!(leader.renew(1), renewed(60));
     assert_eq!(leader.remaining(1), 59);
-    for query in [LeaseQuestion::Renew(2), LeaseQuestion::TimeToLive(3), LeaseQuestion::Renew(4)] {
+    for query in [LeaseRequest::Renew(2), LeaseRequest::TimeToLive(3), LeaseRequest::Renew(4)] {
         assert_eq!(leader.request(query), None);
     }
 }
@@ -374,10 +374,10 @@ fn keys_are_read_when_all_that_was_committed_is_applied() {
     leader.is_apply_stalled = true;
     leader.propose([put(0, 1)]);
     leader.followers.clear();
-    assert_eq!(leader.request(LeaseQuestion::TimeToLiveBeforeKeys(1)), None);
+    assert_eq!(leader.request(LeaseRequest::TimeToLiveBeforeKeys(1)), None);
     assert!(leader.replica.awaits_applied());
     leader.resume_apply();
-    assert_eq!(leader.last_response(), Some(LeaseAnswer::Alive { remaining: 4, granted: 5 }));
+    assert_eq!(leader.last_response(), Some(LeaseResponse::Alive { remaining: 4, granted: 5 }));
 }
 
 #[test]
@@ -415,7 +415,7 @@ fn no_keep_alive_is_acknowledged_behind_a_revocation() {
     assert_eq!(leader.renew(1), None);
     leader.wait(3.0);
     leader.resume_apply();
-    assert_eq!(leader.last_response(), Some(LeaseAnswer::NotFound));
+    assert_eq!(leader.last_response(), Some(LeaseResponse::NotFound));
 }
 
 #[test]

@@ -49,8 +49,8 @@ async fn report(shared: &Shared) -> Result<Value, Error> {
     let mut report = hot_spots.await.map_err(|_| Error::Stopped)?;
     report["member_id"] = cluster::hex(shared.state.member_id).into();
     report["watchers"] =
-        watchers.rows(|prefix, count| json!({"prefix": prefix, "watchers": count.owners}));
-    report["leases"] = leases.rows(
+        watchers.records(|prefix, count| json!({"prefix": prefix, "watchers": count.owners}));
+    report["leases"] = leases.records(
         |prefix, count| json!({"prefix": prefix, "leases": count.owners, "keys": count.keys}),
     );
     Ok(report)
@@ -61,9 +61,9 @@ fn hot_spots(activity: &Activity) -> Value {
     let now = activity.time(Instant::now());
     let summary = Summary::of(&windows, now);
     let slowest = Slowest::ranking(&slowest, now).into_iter().map(|(latency, request)| {
-        let mut row = json!(**request);
-        row["seconds"] = latency.as_secs_f64().into();
-        row
+        let mut record = json!(**request);
+        record["seconds"] = latency.as_secs_f64().into();
+        record
     });
     json!({
         "window_seconds": Window::length(now).as_secs_f64(),
@@ -80,12 +80,12 @@ fn load_to_json(Load { requests, bytes, nanos }: Load) -> Value {
 }
 
 fn rankings(sketch: &Sketch) -> Value {
-    let row = |(name, sum): (&[u8], Load)| {
-        let mut row = load_to_json(sum);
-        row["name"] = name_text(name).into();
-        row
+    let record = |(name, sum): (&[u8], Load)| {
+        let mut record = load_to_json(sum);
+        record["name"] = name_text(name).into();
+        record
     };
-    let by = |measure| sketch.ranking(measure).into_iter().map(row).collect::<Value>();
+    let by = |measure| sketch.ranking(measure).into_iter().map(record).collect::<Value>();
     json!({
         "by_requests": by(Measure::Requests),
         "by_bytes": by(Measure::Bytes),
@@ -164,7 +164,7 @@ impl PrefixCounts {
     }
 
     /// The prefixes with the most keys, and then one row for the rest.
-    fn rows(self, row: impl Fn(&str, &PrefixCount) -> Value) -> Value {
+    fn records(self, record: impl Fn(&str, &PrefixCount) -> Value) -> Value {
         let Self { by_prefix, other_prefixes: mut others } = self;
         let mut counts: Vec<_> = by_prefix.into_iter().collect();
         counts.sort_by_key(|(_, count)| std::cmp::Reverse(count.keys));
@@ -172,10 +172,10 @@ impl PrefixCounts {
             others.owners += count.owners;
             others.keys += count.keys;
         }
-        let rows = counts.iter().map(|(prefix, count)| row(&name_text(prefix), count));
+        let records = counts.iter().map(|(prefix, count)| record(&name_text(prefix), count));
         let others_row =
-            if others.keys > 0 { Some(row(OTHER_PREFIXES_LABEL, &others)) } else { None };
-        rows.chain(others_row).collect()
+            if others.keys > 0 { Some(record(OTHER_PREFIXES_LABEL, &others)) } else { None };
+        records.chain(others_row).collect()
     }
 }
 
@@ -191,8 +191,8 @@ mod tests {
         }
         (1..30_000).for_each(|lease| counts.add(lease, format!("{lease}/x").as_bytes()));
         assert_eq!(counts.by_prefix.len(), PREFIXES_MAX);
-        let rows = counts.rows(|prefix, count| json!([prefix, count.owners, count.keys]));
-        assert_eq!((&rows[0], &rows[1]), (&json!(["/a/", 1, 2]), &json!(["/a/c/", 1, 1])));
-        assert_eq!(rows[REPORTED_PREFIXES_MAX], json!([OTHER_PREFIXES_LABEL, 29_901, 29_901]));
+        let records = counts.records(|prefix, count| json!([prefix, count.owners, count.keys]));
+        assert_eq!((&records[0], &records[1]), (&json!(["/a/", 1, 2]), &json!(["/a/c/", 1, 1])));
+        assert_eq!(records[REPORTED_PREFIXES_MAX], json!([OTHER_PREFIXES_LABEL, 29_901, 29_901]));
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb::AlarmType;
-use cluster::standby::Need;
+use cluster::standby::Requirement;
 use http::StatusCode;
 use mvcc::RangeArgs;
 
@@ -143,9 +143,9 @@ pub(super) async fn health(shared: &Shared, query: &str) -> HttpResponse {
     let is_serializable = query_values(query, "serializable").next().as_deref() == Some("true");
     // The serializable form also serves as a liveness probe, which must pass during a long startup.
     let requirement = if is_serializable && !shared.state.is_superseded() {
-        Need::Nothing
+        Requirement::Nothing
     } else {
-        Need::Service
+        Requirement::Service
     };
     let reason = if let Err(denial) = shared.check_gate(requirement).await {
         denial

@@ -7,7 +7,7 @@ use cluster::hex;
 use http::Request;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use replica::heal::{Repairs, Verdict};
+use replica::heal::{HashCheckResult, Repairs};
 use serde::Serialize;
 
 use super::{HttpResponse, RequestBody, Shared, admin};
@@ -64,11 +64,11 @@ fn report(state: &State) -> Report {
         Some(_) => "on",
     };
     let status = status.unwrap_or_default();
-    let count = |result: Verdict| status.audits.get(&result).copied().unwrap_or(0);
+    let count = |result: HashCheckResult| status.audits.get(&result).copied().unwrap_or(0);
     Report {
         member_id: hex(state.member_id),
         mode,
-        audits: Verdict::ALL.map(|result| (result.name(), count(result))).into(),
+        audits: HashCheckResult::ALL.map(|result| (result.name(), count(result))).into(),
         alarm: status.alarm,
         last_audit: status.last_audit.map(|hash_check| HashCheckReport {
             time: time_text(hash_check.time),

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::Failure;
 use super::proposals::Attachment;
 use crate::call::CallInfo;
-use crate::{AskLeader, LeaderRequest, Link, Token};
+use crate::{ForwardedRequest, LeaderRequest, Link, Token};
 
 /// Commands that may wait for capacity in the apply thread's queue before further ones are
 /// rejected.
@@ -136,7 +136,7 @@ impl Commands {
         let deadline = waiter.call.wait_deadline(&link.limits, now);
         let connection = waiter.call.flow.connection;
         let client = (u64::from(Token(token).reactor()) << u32::BITS) | u64::from(connection);
-        let forwarded = AskLeader { token, client, deadline, request, auth_token };
+        let forwarded = ForwardedRequest { token, client, deadline, request, auth_token };
         link.leader.try_send(forwarded).map_err(|err| match err {
             mpsc::error::TrySendError::Full(_) => Error::TooManyRequests,
             mpsc::error::TrySendError::Closed(_) => Error::Stopped,
@@ -155,7 +155,7 @@ impl Commands {
         link: &Link,
     ) -> Result<(), Error> {
         let token = self.last_token.advance();
-        let query = replica::LeaseQuestion::Sort(ids);
+        let query = replica::LeaseRequest::Sort(ids);
         link.send_to_consensus(replica::Event::Lease { token, question: query })?;
         self.waiting.insert(token, (PendingCommand::of(call), None));
         Ok(())

@@ -9,8 +9,8 @@ use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
 use api::service::Rpc;
 use bytes::Bytes;
-use mvcc::quota::Claim;
-use replica::admission::{Admission, Call, Ended, Member, Reach, Stage};
+use mvcc::quota::QuotaReservation;
+use replica::admission::{Admission, Call, Ended, KeyScope, Member, Stage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ pub(crate) enum Attachment {
     #[default]
     None,
     /// The change scans a range of keys, so its connection is charged for its time in apply.
-    Scan(Reach),
+    Scan(KeyScope),
     /// The revision of a physical compaction. Its response is sent when the compaction is finished.
     PhysicalCompaction(i64),
     /// The new member, for a `MemberAdd`.
@@ -42,10 +42,10 @@ pub(crate) enum Attachment {
 impl Attachment {
     /// The attachment of a write that touches these keys, and may have reserved quota for them.
     #[inline]
-    pub(crate) fn of_write(key_scope: Reach, reservation: Option<Claim>) -> Self {
+    pub(crate) fn of_write(key_scope: KeyScope, reservation: Option<QuotaReservation>) -> Self {
         match (reservation, key_scope) {
             (Some(reservation), _) => Self::Quota(QuotaHold::new(reservation, key_scope)),
-            (None, Reach::Keys) => Self::None,
+            (None, KeyScope::Keys) => Self::None,
             (None, _) => Self::Scan(key_scope),
         }
     }
@@ -113,11 +113,11 @@ impl Call for PendingProposal {
     }
 
     #[inline]
-    fn reach(&self) -> Reach {
+    fn key_scope(&self) -> KeyScope {
         match &self.attachment {
             Attachment::Scan(key_scope) => *key_scope,
             Attachment::Quota(hold) => hold.key_scope(),
-            _ => Reach::Keys,
+            _ => KeyScope::Keys,
         }
     }
 }
@@ -193,11 +193,11 @@ impl Proposals {
     /// The scope of a write that scans a range. The store is not queried if the connection has
     /// already sent large ranges, because a flood would otherwise use a lot of CPU time before
     /// being rejected.
-    pub(crate) fn range_scope(&self, call: &CallInfo, is_short: impl FnOnce() -> bool) -> Reach {
+    pub(crate) fn range_scope(&self, call: &CallInfo, is_short: impl FnOnce() -> bool) -> KeyScope {
         if self.admission.has_shown_long_ranges(call.flow) || !is_short() {
-            Reach::LongRange
+            KeyScope::LongRange
         } else {
-            Reach::ShortRange
+            KeyScope::ShortRange
         }
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use mvcc::quota::{Claim, Doubts};
-use replica::admission::Reach;
+use mvcc::quota::{InDoubtReservations, QuotaReservation};
+use replica::admission::KeyScope;
 use tokio::time::Instant;
 
 use crate::Link;
@@ -17,9 +17,9 @@ pub(crate) struct QuotaHold(Kind);
 #[derive(Debug)]
 enum Kind {
     /// The write touches only the keys that it names.
-    Keys(Claim),
+    Keys(QuotaReservation),
     /// The write also scans a range.
-    Range(Box<(Claim, Reach)>),
+    Range(Box<(QuotaReservation, KeyScope)>),
     /// The write is proposed inside the transaction of its [`mvcc::quota::PinnedValue`].
     Pinned(Box<Pinned>),
 }
@@ -30,25 +30,25 @@ struct Pinned {
     wrapping_txn: Vec<u8>,
     /// The log entry that is proposed in place of the request's own.
     entry: Bytes,
-    reservation: Option<Claim>,
+    reservation: Option<QuotaReservation>,
 }
 
 impl QuotaHold {
     #[inline]
-    pub(crate) fn new(reservation: Claim, key_scope: Reach) -> Self {
+    pub(crate) fn new(reservation: QuotaReservation, key_scope: KeyScope) -> Self {
         Self(match key_scope {
-            Reach::Keys => Kind::Keys(reservation),
+            KeyScope::Keys => Kind::Keys(reservation),
             _ => Kind::Range(Box::new((reservation, key_scope))),
         })
     }
 
-    pub(crate) fn pinned(wrapping_txn: Vec<u8>, reservation: Option<Claim>) -> Self {
+    pub(crate) fn pinned(wrapping_txn: Vec<u8>, reservation: Option<QuotaReservation>) -> Self {
         Self(Kind::Pinned(Box::new(Pinned { wrapping_txn, entry: Bytes::new(), reservation })))
     }
 
     #[inline]
-    pub(super) fn key_scope(&self) -> Reach {
-        if let Kind::Range(range) = &self.0 { range.1 } else { Reach::Keys }
+    pub(super) fn key_scope(&self) -> KeyScope {
+        if let Kind::Range(range) = &self.0 { range.1 } else { KeyScope::Keys }
     }
 
     /// Lets `encode` turn the transaction around a pinned put into its log entry.
@@ -69,7 +69,7 @@ impl QuotaHold {
 /// The holds of writes that have ended without a result, but may still be applied.
 #[derive(Debug, Default)]
 pub(super) struct InDoubtHolds {
-    reservations: Doubts,
+    reservations: InDoubtReservations,
     pinned_ids: BTreeSet<u64>,
     last_probe_at: Option<Instant>,
 }

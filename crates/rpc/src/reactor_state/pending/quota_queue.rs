@@ -1,14 +1,14 @@
 //! Writes that wait for earlier writes to their prefix, because only then is it known whether they
 //! fit its quota.
 //!
-//! [`mvcc::quota::Place`] decides when a write is checked again. This module keeps the requests,
-//! and limits their memory and time.
+//! [`mvcc::quota::QueuePosition`] decides when a write is checked again. This module keeps the
+//! requests, and limits their memory and time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use api::Error;
-use mvcc::quota::Place;
+use mvcc::quota::QueuePosition;
 use tokio::time::Instant;
 
 use super::Failure;
@@ -30,7 +30,7 @@ fn memory_max(limit: usize, queued_bytes: usize) -> usize {
 struct QueuedWrite {
     call: CallInfo,
     request: Box<[u8]>,
-    position: Place,
+    position: QueuePosition,
     queued_at: Instant,
     _memory: Reservation,
 }
@@ -40,8 +40,8 @@ struct QueuedWrite {
 struct Queue {
     writes: VecDeque<QueuedWrite>,
     bytes: usize,
-    /// The last [`Place::moves`], and when it changed. No write times out while the queue of its
-    /// prefix moves, on any reactor.
+    /// The last [`QueuePosition::moves`], and when it changed. No write times out while the queue
+    /// of its prefix moves, on any reactor.
     advance_count: u64,
     last_advanced_at: Instant,
 }
@@ -51,7 +51,7 @@ struct Queue {
 pub(crate) struct QuotaQueue {
     queues: BTreeMap<Arc<[u8]>, Queue>,
     /// The queue position of the write that is being retried, until its handler takes it.
-    pub(crate) resumed_position: Option<Place>,
+    pub(crate) resumed_position: Option<QueuePosition>,
 }
 
 impl QuotaQueue {
@@ -60,18 +60,18 @@ impl QuotaQueue {
         &mut self,
         call: &CallInfo,
         request: &[u8],
-        position: Place,
+        position: QueuePosition,
         link: &Link,
         now: Instant,
     ) -> Result<(), Error> {
         let queue = self.queues.entry(Arc::clone(position.prefix())).or_insert_with(|| Queue {
             writes: VecDeque::new(),
             bytes: 0,
-            advance_count: position.moves(),
+            advance_count: position.recheck_count(),
             last_advanced_at: now,
         });
         let index =
-            queue.writes.partition_point(|write| write.position.number() < position.number());
+            queue.writes.partition_point(|write| write.position.sequence() < position.sequence());
         let max_bytes =
             memory_max(link.limits.proposal_bytes_max, if index > 0 { queue.bytes } else { 0 });
         let memory =
@@ -125,7 +125,7 @@ impl QuotaQueue {
         let timeout = link.limits.request_timeout();
         for Queue { writes, bytes, advance_count, last_advanced_at } in self.queues.values_mut() {
             let current_count =
-                writes.front().map_or(*advance_count, |write| write.position.moves());
+                writes.front().map_or(*advance_count, |write| write.position.recheck_count());
             if std::mem::replace(advance_count, current_count) != current_count {
                 *last_advanced_at = now;
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::Error;
 use api::etcdserverpb::TxnRequest;
 use api::service::Rpc;
-use apply::precautions::Draft;
+use apply::compatibility::Draft;
 use cluster::Version;
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;

@@ -1,6 +1,6 @@
 //! Passes lease requests to consensus, for this member's clients and for other members.
 
-use replica::{Event, LeaseAnswer, LeaseQuestion};
+use replica::{Event, LeaseRequest, LeaseResponse};
 use transport::LeaseRefusal;
 
 use super::PeerRequests;
@@ -17,7 +17,7 @@ impl PeerRequests {
     }
 
     /// Passes the response from consensus to the task that waits for it.
-    pub(crate) fn on_lease_response(&self, token: u64, response: LeaseAnswer) {
+    pub(crate) fn on_lease_response(&self, token: u64, response: LeaseResponse) {
         self.pending.lock().leases.complete(token, response);
     }
 
@@ -25,7 +25,7 @@ impl PeerRequests {
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
         failpoint_async!(beforeServeHTTPLeaseRenew);
         failpoint_async!(beforeCheckpointInLeaseRenew);
-        let lease = self.query_consensus(LeaseQuestion::Renew(id)).await?;
+        let lease = self.query_consensus(LeaseRequest::Renew(id)).await?;
         self.metrics.debugging_lease_renewed_total.inc();
         Ok(lease.ttl)
     }
@@ -39,9 +39,9 @@ impl PeerRequests {
         failpoint_async!(beforeLookupWhenLeaseTimeToLive);
         failpoint_async!(beforeLookupWhenForwardLeaseTimeToLive);
         if !with_keys {
-            return self.query_consensus(LeaseQuestion::TimeToLive(id)).await;
+            return self.query_consensus(LeaseRequest::TimeToLive(id)).await;
         }
-        let lease = self.query_consensus(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
+        let lease = self.query_consensus(LeaseRequest::TimeToLiveBeforeKeys(id)).await?;
         let _permit = self.key_list_permits.acquire().await;
         // Without the box, every keep-alive future would be large enough for a command.
         let list_keys = Box::pin(self.command(apply::Command::KeysOfLease(id)));
@@ -55,7 +55,7 @@ impl PeerRequests {
     /// and retries a rejected request.
     async fn query_consensus(
         &self,
-        request: LeaseQuestion,
+        request: LeaseRequest,
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
         let _open =
             self.in_flight_lease_permits.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
@@ -67,10 +67,10 @@ impl PeerRequests {
         queued.forget();
         slot.send(Event::Lease { token, question: request });
         match response.await {
-            Ok(LeaseAnswer::Alive { remaining, granted }) => {
+            Ok(LeaseResponse::Alive { remaining, granted }) => {
                 Ok(apply::LeaseTtl { ttl: remaining, granted_ttl: granted, keys: Vec::new() })
             }
-            Ok(LeaseAnswer::NotFound) => Err(LeaseRefusal::NotFound),
+            Ok(LeaseResponse::NotFound) => Err(LeaseRefusal::NotFound),
             _ => Err(LeaseRefusal::NotPrimary),
         }
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::Error;
-use replica::LeaseAnswer;
+use replica::LeaseResponse;
 use rpc::{PEER_REACTOR, RequestIds, Token};
 use tokio::sync::oneshot;
 
@@ -16,7 +16,7 @@ pub(super) struct PendingRequests {
     last_token: Token,
     pub(super) reads: Waiters<Result<(), Error>>,
     pub(super) commands: Waiters<apply::Answer>,
-    pub(super) leases: Waiters<LeaseAnswer>,
+    pub(super) leases: Waiters<LeaseResponse>,
     pub(super) proposals: Waiters<Result<(), Error>>,
     pub(super) internal_requests: InternalRequestDurations,
 }
@@ -53,7 +53,7 @@ impl PendingRequests {
 
     /// Registers a task that waits for consensus to handle a lease request. Returns the request's
     /// token.
-    pub(super) fn add_lease_request(&mut self) -> (u64, oneshot::Receiver<LeaseAnswer>) {
+    pub(super) fn add_lease_request(&mut self) -> (u64, oneshot::Receiver<LeaseResponse>) {
         let token = self.next_token();
         (token, self.leases.add(token))
     }

@@ -1,7 +1,7 @@
 //! Decides whether a member without a WAL bootstraps a new cluster or joins an existing one.
 
 use cluster::Cluster;
-use replica::boot::Beginning;
+use replica::boot::FirstStart;
 use transport::Tls;
 
 use crate::start::{discovery, join, resolve};
@@ -12,7 +12,7 @@ pub(super) fn from_config(
     config: &Config,
     reject_rejoin: bool,
     tls: &Tls,
-) -> Result<Beginning, LaunchError> {
+) -> Result<FirstStart, LaunchError> {
     let (initial, token) = discovery::initial_cluster(config)?;
     if config.initial_cluster_existing {
         return join::join(config, reject_rejoin, &initial, tls);
@@ -26,5 +26,5 @@ pub(super) fn from_config(
     if cluster.members().len() > 1 && join::is_bootstrapped(&cluster, &config.name, tls) {
         return Err(LaunchError::AlreadyBootstrapped(local_id));
     }
-    Ok(Beginning::found(&cluster, local_id))
+    Ok(FirstStart::found(&cluster, local_id))
 }

@@ -49,7 +49,7 @@ fn run(deadlines: &Receiver<Duration>, consensus: &SharedTask, clock: &impl Cloc
             Ok(time) => deadline = time,
             Err(RecvTimeoutError::Timeout) if clock.monotonic() >= deadline => {
                 deadline = Duration::MAX;
-                let _inline_run = consensus.visit();
+                let _inline_run = consensus.try_inline();
                 consensus.wake();
             }
             Err(RecvTimeoutError::Timeout) => {}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::ConfChangeV2;
 use replica::Event;
-use replica::lazy::{self, Untold};
+use replica::lazy::{self, ApplyNotifications};
 
 use super::applied_index::AppliedIndex;
 use super::sync::{Queue, Receiver, SyncSender};
@@ -19,8 +19,8 @@ const LAST: u64 = 2;
 /// Notifies consensus of each index as `ApplyStage::notify_consensus` does. The entry at `change`
 /// is a membership change.
 fn run_apply(applied: &AppliedIndex, queue: &SyncSender<Event>, change: Option<u64>) {
-    let mut consensus_outbox = Untold::new(0);
-    let flush = |consensus_outbox: &mut Untold| {
+    let mut consensus_outbox = ApplyNotifications::new(0);
+    let flush = |consensus_outbox: &mut ApplyNotifications| {
         let send = |event| match queue.try_send(event) {
             Err(TrySendError::Full(event)) => Some(event),
             _ => None,

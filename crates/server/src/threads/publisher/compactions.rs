@@ -52,7 +52,7 @@ impl CompactionMeter {
         &mut self,
         state: &State,
         metrics: &Metrics,
-        Compacted { revision, hash, rows: keys_removed }: &Compacted,
+        Compacted { revision, hash, records: keys_removed }: &Compacted,
         now: Duration,
         unix_time: Duration,
     ) {

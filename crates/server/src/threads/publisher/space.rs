@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::range::show_prefix;
-use apply::{Applier, DiskLevel, DiskSpace, Output, Room, SpaceEvent};
+use apply::{Applier, DiskLevel, DiskSpace, Output, SpaceEvent, SpaceUsage};
 use cluster::hex;
 use metrics::Metrics;
 use metrics::quotas::{Amount, PrefixQuota, Quotas};
@@ -26,7 +26,7 @@ const PREFIXES_MAX: usize = 5;
 struct ScrapeState {
     reader: mvcc::Reader,
     retention: Option<Duration>,
-    capacity: Room,
+    capacity: SpaceUsage,
     is_disk_full: bool,
 }
 
@@ -37,7 +37,7 @@ impl SpaceMeter {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let source = Arc::default();
         let mut prototypes = Quotas::default().collectors();
-        let capacity = Room { disk: Some(DiskSpace::default()), ..Room::default() };
+        let capacity = SpaceUsage { disk: Some(DiskSpace::default()), ..SpaceUsage::default() };
         prototypes.extend(auto_free_gauges(Duration::ZERO, capacity, false));
         let descriptions =
             prototypes.iter().flat_map(|prototype| prototype.desc()).cloned().collect();
@@ -51,7 +51,7 @@ impl SpaceMeter {
         *self.0.lock() = Some(ScrapeState {
             reader: applier.reader(),
             retention,
-            capacity: applier.room(),
+            capacity: applier.space_usage(),
             is_disk_full: applier.is_disk_full(),
         });
     }
@@ -103,7 +103,7 @@ fn quotas(report: &Report) -> Quotas {
 
 fn auto_free_gauges(
     retention: Duration,
-    capacity: Room,
+    capacity: SpaceUsage,
     is_disk_full: bool,
 ) -> Vec<Box<dyn Collector>> {
     let gauge = |name: &str, help: &str, value: f64| {
@@ -126,7 +126,7 @@ fn auto_free_gauges(
 }
 
 #[cold]
-pub(super) fn log(out: &mut Output, capacity: Room) {
+pub(super) fn log(out: &mut Output, capacity: SpaceUsage) {
     out.reached_quotas.drain(..).for_each(|usage| log_quota(&usage));
     out.space_events.drain(..).for_each(|event| log_event(&event, capacity));
 }
@@ -142,7 +142,7 @@ fn log_quota(usage: &Usage) {
     warn!(prefix = usage.name(), limits = %usage.limits, "{message}");
 }
 
-fn log_event(event: &SpaceEvent, capacity: Room) {
+fn log_event(event: &SpaceEvent, capacity: SpaceUsage) {
     let size = |bytes: Option<u64>| bytes.map_or_else(|| "none".to_owned(), human_size);
     match event {
         SpaceEvent::Compaction(revision) => info!(
@@ -176,7 +176,7 @@ fn log_event(event: &SpaceEvent, capacity: Room) {
             "member-ids" = ids.iter().map(|id| hex(*id)).collect::<Vec<_>>().join(","),
             "auto-free: other members keep NOSPACE raised; see \"If the alarm stays\" in docs/tasks/auto-free.md"
         ),
-        SpaceEvent::Census(prefixes) => log_prefix_scan(prefixes, capacity),
+        SpaceEvent::PrefixScan(prefixes) => log_prefix_scan(prefixes, capacity),
     }
 }
 
@@ -195,7 +195,7 @@ fn disk_advice(disk: &DiskSpace, db_size: u64) -> &'static str {
     }
 }
 
-fn log_disk(message: &str, capacity: Room) {
+fn log_disk(message: &str, capacity: SpaceUsage) {
     let disk = capacity.disk.unwrap_or_default();
     let advice = disk_advice(&disk, capacity.size);
     warn!(
@@ -208,7 +208,7 @@ fn log_disk(message: &str, capacity: Room) {
     );
 }
 
-fn log_prefix_scan(prefixes: &[PrefixSize], capacity: Room) {
+fn log_prefix_scan(prefixes: &[PrefixSize], capacity: SpaceUsage) {
     let current_key_bytes: u64 = prefixes.iter().map(|size| size.bytes).sum();
     // Pages can be half empty.
     let message = if current_key_bytes >= capacity.in_use * 2 / 5 {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use api::Error;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
-use apply::precautions::Draft;
+use apply::compatibility::Draft;
 use apply::{Alarm, Answer, Command};
 use pb::alarm_request::AlarmAction;
 use prost::Message as _;

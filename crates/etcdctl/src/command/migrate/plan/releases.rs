@@ -2,7 +2,7 @@
 //! not.
 
 use cluster::Version;
-use cluster::releases::{Condition, Verdict, oldest_safe};
+use cluster::releases::{Compatibility, Condition, oldest_safe};
 use doctor::Releases;
 
 use super::checks::Check;
@@ -103,7 +103,7 @@ fn is_unsafe_etcd(step: &Step, conditions: &[Condition]) -> bool {
 fn upgrade_advice(step: &Step) -> String {
     let binary = match version(step) {
         _ if is_quorate(step) => "the quorate of this etcdctl in place of 0.2.0".to_owned(),
-        Some(version) if Verdict::of(version, &[]) == Verdict::NewerMinor => {
+        Some(version) if Compatibility::of(version, &[]) == Compatibility::NewerMinor => {
             return format!("Use a release of quorate that knows etcd {}.", version.major_minor());
         }
         Some(version) => format!("etcd {} or a later patch release", oldest_safe(version)),

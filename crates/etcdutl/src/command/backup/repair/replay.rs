@@ -50,7 +50,7 @@ pub(super) fn catch_up(base_snapshot: Database, member: &Member) -> Result<Commi
     let shares_history = has_last_write(&backend.reader(), earlier)
         || matches_compacted_snapshot(&backend.reader(), earlier)?;
 
-    committer.seal(&mut backend, |_| ())?;
+    committer.add_checksums(&mut backend, |_| ())?;
     let mut cluster = Cluster::restore(&backend)?;
     cluster.set_ids(member.wal_metadata.node_id, member.wal_metadata.cluster_id);
     let options = Options { member_id: member.wal_metadata.node_id, ..Options::default() };
@@ -87,7 +87,7 @@ fn compare(member: &Member, rebuilt: &Reader) -> Result<i64> {
     let rebuilt_revision = mvcc::stored_revision(rebuilt)?;
     let gaps = member_reader
         .snapshot()
-        .holes()
+        .corrupted_pages()
         .into_iter()
         .filter(|gap| gap.bucket == [Bucket::Key.name()]);
     let mut newest_common_revision = 0;

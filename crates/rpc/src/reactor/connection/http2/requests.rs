@@ -2,7 +2,7 @@
 
 use api::service::Rpc;
 use api::{Code, Error, Status};
-use grpc::server::{Head, MessageReader, Refusal, check_end, missing_request};
+use grpc::server::{Head, HeadRejection, MessageReader, check_end, missing_request};
 use http2::{Account, StreamId};
 
 use super::Http2;
@@ -55,7 +55,12 @@ impl Http2 {
     }
 
     /// Responds to a request that is not a valid call.
-    pub(super) fn reject(&mut self, stream: StreamId, rejection: &Refusal, reactor: &ReactorState) {
+    pub(super) fn reject(
+        &mut self,
+        stream: StreamId,
+        rejection: &HeadRejection,
+        reactor: &ReactorState,
+    ) {
         if let Some(rpc) = rejection.rpc {
             reactor.observer.reject_call(rpc, rejection.status.code);
         }

@@ -39,7 +39,7 @@ const BLOCKED_FOR: Duration = Duration::from_secs(1);
 
 /// How to handle a file operation that failed because the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recourse {
+pub enum DiskFullAction {
     /// Files were deleted, so retry at once.
     Repeat,
     /// Retry after a pause, as if the disk had stalled.
@@ -50,7 +50,7 @@ pub enum Recourse {
 
 /// A member's expendable files. A failure to measure or remove one changes no data, and is ignored.
 #[derive(Debug)]
-pub struct Reserve<D> {
+pub struct Ballast<D> {
     files: Files<D>,
     segment_bytes: u64,
     /// The maximum total size of the member's files under a hidden limit.
@@ -66,7 +66,7 @@ pub struct Reserve<D> {
     is_stopping: bool,
 }
 
-impl<D: Disk> Reserve<D> {
+impl<D: Disk> Ballast<D> {
     /// Starts managing a member's files, and removes a ballast file left by a crash.
     pub fn new(files: Files<D>, segment_bytes: u64, request_timeout: Duration) -> Self {
         let reserve = Self {
@@ -130,7 +130,7 @@ impl<D: Disk> Reserve<D> {
         call: Call<'_>,
         waited: Duration,
         snapshot_index: u64,
-    ) -> Recourse {
+    ) -> DiskFullAction {
         let mut has_hidden_limit =
             self.reported_free(path.parent().unwrap_or(path)) >= 2 * self.segment_bytes;
         if known_bug!("volume-limit-unnoticed") {
@@ -143,7 +143,7 @@ impl<D: Disk> Reserve<D> {
         // The copy would use up the ballast file, too. A commit that then waits for space blocks
         // the thread that could remove the copy.
         if self.is_defrag_file(path, call) {
-            return Recourse::Fail;
+            return DiskFullAction::Fail;
         }
         // A new segment would take the whole ballast file, and the WAL can do without
         // preallocation.
@@ -153,7 +153,7 @@ impl<D: Disk> Reserve<D> {
             has_freed = true;
         }
         if has_freed {
-            return Recourse::Repeat;
+            return DiskFullAction::Repeat;
         }
         if !self.is_dispensable {
             self.last_needed_for_quorum_at = Some(now);
@@ -163,12 +163,12 @@ impl<D: Disk> Reserve<D> {
         let is_timed_out = waited >= self.request_timeout
             && self.last_needed_for_quorum_at.is_none_or(|at| now >= at + self.request_timeout);
         if self.is_stopping || is_timed_out || is_preallocation {
-            return Recourse::Fail;
+            return DiskFullAction::Fail;
         }
         if waited >= BLOCKED_AFTER {
             self.blocked_until = now + BLOCKED_FOR;
         }
-        Recourse::Wait
+        DiskFullAction::Wait
     }
 
     /// Whether a call is for the new file of a defragmentation. One that has become the database is

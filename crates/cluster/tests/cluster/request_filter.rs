@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use api::service::Rpc;
-use cluster::standby::{Denial, Gate, Lag, Need, Passage};
+use cluster::standby::{Denial, FilterDecision, Lag, RequestFilter, Requirement};
 use raft::{Message, MessageType};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
-const NEEDS: [Need; 4] = [Need::Nothing, Need::Service, Need::Quorum, Need::LocalData];
+const NEEDS: [Requirement; 4] =
+    [Requirement::Nothing, Requirement::Service, Requirement::Quorum, Requirement::LocalData];
 
 /// A learner without a leader, whose data an earlier run has left a second ago.
-fn restarted(bound: Duration) -> Gate {
-    Gate {
+fn restarted(bound: Duration) -> RequestFilter {
+    RequestFilter {
         lag: Some(Lag::new(bound, 2 * SECOND, Some(SECOND))),
         now: Duration::ZERO,
         is_superseded: false,
@@ -23,29 +24,29 @@ fn restarted(bound: Duration) -> Gate {
 }
 
 /// A learner that was last current, and has last heard its leader, this long ago.
-fn unresponsive_for(bound: Duration, now: Duration) -> Gate {
+fn unresponsive_for(bound: Duration, now: Duration) -> RequestFilter {
     let mut lag = Lag::new(bound, 2 * SECOND, None);
     lag.on_read(Duration::ZERO);
-    Gate { lag: Some(lag), now, has_leader: true, ..restarted(bound) }
+    RequestFilter { lag: Some(lag), now, has_leader: true, ..restarted(bound) }
 }
 
 #[test]
 fn a_member_serves_only_rpcs_for_which_its_data_is_fresh_enough() {
-    use Passage::{AfterRead, Denied, Now};
+    use FilterDecision::{AfterRead, Denied, Now};
     let [starting, stale, superseded] =
         [Denial::Starting, Denial::Stale, Denial::Superseded].map(Denied);
     let current = unresponsive_for(5 * SECOND, SECOND);
     let cases = [
         (current, [Now, Now, Now]),
-        (Gate { has_started: false, ..current }, [starting; 3]),
-        (Gate { is_superseded: true, ..current }, [superseded; 3]),
-        (Gate { is_superseded: true, lag: None, ..current }, [superseded; 3]),
+        (RequestFilter { has_started: false, ..current }, [starting; 3]),
+        (RequestFilter { is_superseded: true, ..current }, [superseded; 3]),
+        (RequestFilter { is_superseded: true, lag: None, ..current }, [superseded; 3]),
         (restarted(HOUR), [Now, AfterRead, stale]),
-        (Gate { has_leader: true, ..restarted(HOUR) }, [Now, AfterRead, AfterRead]),
-        (Gate { is_learner: false, ..restarted(HOUR) }, [Now, AfterRead, starting]),
+        (RequestFilter { has_leader: true, ..restarted(HOUR) }, [Now, AfterRead, AfterRead]),
+        (RequestFilter { is_learner: false, ..restarted(HOUR) }, [Now, AfterRead, starting]),
         (unresponsive_for(5 * SECOND, 6 * SECOND), [Now, AfterRead, stale]),
         (unresponsive_for(HOUR, 3 * SECOND), [Now, AfterRead, Now]),
-        (Gate { is_learner: false, ..unresponsive_for(SECOND, HOUR) }, [Now, Now, Now]),
+        (RequestFilter { is_learner: false, ..unresponsive_for(SECOND, HOUR) }, [Now, Now, Now]),
     ];
     for (gate, [service, quorum, local]) in cases {
         assert_eq!(NEEDS.map(|need| gate.judge(need)), [Now, service, quorum, local], "{gate:?}");
@@ -62,13 +63,16 @@ fn calls_that_show_or_change_data_wait_for_current_users() {
         Rpc::MaintenanceHashKv,
         Rpc::MaintenanceDefragment,
     ] {
-        assert_eq!(Need::of(rpc, false), Need::LocalData, "{rpc:?}");
+        assert_eq!(Requirement::of(rpc, false), Requirement::LocalData, "{rpc:?}");
     }
     for rpc in [Rpc::KvRange, Rpc::KvRangeStream, Rpc::KvTxn] {
-        assert_eq!([false, true].map(|item| Need::of(rpc, item)), [Need::Quorum, Need::LocalData]);
+        assert_eq!(
+            [false, true].map(|item| Requirement::of(rpc, item)),
+            [Requirement::Quorum, Requirement::LocalData]
+        );
     }
     for rpc in [Rpc::KvCompact, Rpc::LeaseKeepAlive, Rpc::ClusterMemberRemove, Rpc::AuthUserList] {
-        assert_eq!(Need::of(rpc, false), Need::Quorum, "{rpc:?}");
+        assert_eq!(Requirement::of(rpc, false), Requirement::Quorum, "{rpc:?}");
     }
 }
 

@@ -13,7 +13,7 @@ use super::Lag;
 
 /// What an RPC needs of the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub enum Requirement {
     /// Nothing. Operators make the RPC to find out what is wrong.
     Nothing,
     /// A member that serves clients, however old its data is.
@@ -25,9 +25,9 @@ pub enum Need {
     LocalData,
 }
 
-impl Need {
+impl Requirement {
     /// What a method needs. `is_serializable` says that a range or a transaction needs no quorum. A
-    /// method that is not listed here needs [`Need::LocalData`], which is the strictest.
+    /// method that is not listed here needs [`Requirement::LocalData`], which is the strictest.
     #[must_use]
     pub fn of(rpc: Rpc, is_serializable: bool) -> Self {
         if known_bug!("standby-uses-stale-auth") {
@@ -81,7 +81,7 @@ impl Need {
 
 /// How an RPC is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Passage {
+pub enum FilterDecision {
     /// It is handled now.
     Now,
     /// It waits for a linearizable read, and is then handled without passing the gate again.
@@ -103,7 +103,7 @@ pub enum Denial {
         "etcdserver: this standby may be further behind than --standby-max-staleness; use another member"
     )]
     Stale,
-    /// See [`Lookout::is_superseded`](super::Lookout::is_superseded).
+    /// See [`FailoverDetector::is_superseded`](super::FailoverDetector::is_superseded).
     #[error(
         "etcdserver: another cluster has taken over from this member's; use the members of the new cluster, and see `etcdctl standby status`"
     )]
@@ -112,15 +112,16 @@ pub enum Denial {
 
 /// The member's current state.
 #[derive(Clone, Copy, Debug)]
-pub struct Gate {
+pub struct RequestFilter {
     /// Set with `--standby`.
     pub lag: Option<Lag>,
     /// The present time for the methods of `lag`.
     pub now: Duration,
-    /// See [`Lookout::is_superseded`](super::Lookout::is_superseded).
+    /// See [`FailoverDetector::is_superseded`](super::FailoverDetector::is_superseded).
     pub is_superseded: bool,
     /// Whether it has applied the Raft log that it found at startup, the cluster knows its name,
-    /// self-healing lets it serve, and failover detection [has run](super::Lookout::has_looked).
+    /// self-healing lets it serve, and failover detection [has
+    /// run](super::FailoverDetector::has_looked).
     pub has_started: bool,
     /// Whether its own list has it as a learner.
     pub is_learner: bool,
@@ -128,32 +129,32 @@ pub struct Gate {
     pub has_leader: bool,
 }
 
-impl Gate {
+impl RequestFilter {
     /// Decides whether to serve an RPC.
     #[must_use]
-    pub fn judge(&self, need: Need) -> Passage {
-        if need == Need::Nothing {
-            return Passage::Now;
+    pub fn judge(&self, need: Requirement) -> FilterDecision {
+        if need == Requirement::Nothing {
+            return FilterDecision::Now;
         }
         if self.is_superseded {
-            return Passage::Denied(Denial::Superseded);
+            return FilterDecision::Denied(Denial::Superseded);
         }
-        let Some(lag) = self.lag else { return Passage::Now };
+        let Some(lag) = self.lag else { return FilterDecision::Now };
         if !self.has_started {
-            return Passage::Denied(Denial::Starting);
+            return FilterDecision::Denied(Denial::Starting);
         }
         let is_fresh_enough = match need {
-            Need::Nothing | Need::Service => true,
+            Requirement::Nothing | Requirement::Service => true,
             _ if !self.is_learner => lag.has_been_current(),
-            Need::Quorum => lag.is_recently_confirmed(self.now),
-            Need::LocalData => lag.is_within_bound(self.now),
+            Requirement::Quorum => lag.is_recently_confirmed(self.now),
+            Requirement::LocalData => lag.is_within_bound(self.now),
         };
         if is_fresh_enough {
-            Passage::Now
-        } else if need == Need::Quorum || (self.has_leader && !lag.has_been_current()) {
-            Passage::AfterRead
+            FilterDecision::Now
+        } else if need == Requirement::Quorum || (self.has_leader && !lag.has_been_current()) {
+            FilterDecision::AfterRead
         } else {
-            Passage::Denied(if self.is_learner { Denial::Stale } else { Denial::Starting })
+            FilterDecision::Denied(if self.is_learner { Denial::Stale } else { Denial::Starting })
         }
     }
 

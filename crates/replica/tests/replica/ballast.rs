@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::{Call, Disk, File, MemDisk, MemFile, Open};
 use raft::{ConfState, Entry, HardState};
 use replica::boot::Files;
-use replica::{Recourse, Reserve};
+use replica::{Ballast, DiskFullAction};
 use wal::{Metadata, SnapshotRecord, Wal};
 
 const SEGMENT: u64 = 8000;
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(7);
 struct Member {
     disk: MemDisk,
     log: Wal<MemDisk>,
-    reserve: Reserve<MemDisk>,
+    reserve: Ballast<MemDisk>,
     database: MemFile,
 }
 
@@ -42,7 +42,7 @@ impl Member {
         disk.set_capacity(Some(capacity));
         disk.show_capacity(Some(shown));
         let files = Files { disk: disk.clone(), member_dir: "/member".into(), wal_dir: WAL.into() };
-        Self { disk, log, reserve: Reserve::new(files, SEGMENT, TIMEOUT), database }
+        Self { disk, log, reserve: Ballast::new(files, SEGMENT, TIMEOUT), database }
     }
 
     fn measure(&mut self, second: u64, wanted: u64) -> apply::DiskSpace {
@@ -54,12 +54,12 @@ impl Member {
     fn grow(&mut self, second: u64) -> bool {
         let len = self.database.len().expect("a length") + SEGMENT / 8;
         self.database.set_len(len).is_ok()
-            || (self.refuse(second, "db", Duration::ZERO) == Recourse::Repeat
+            || (self.refuse(second, "db", Duration::ZERO) == DiskFullAction::Repeat
                 && self.database.set_len(len).is_ok())
     }
 
     /// Reports that a file beside the database cannot grow.
-    fn refuse(&mut self, second: u64, name: &str, waited: Duration) -> Recourse {
+    fn refuse(&mut self, second: u64, name: &str, waited: Duration) -> DiskFullAction {
         let now = Duration::from_secs(second);
         let path = Path::new(SNAP).join(name);
         self.reserve.handle_full(now, &path, Call::SetLen(0), waited, self.log.snapshot_index())
@@ -117,10 +117,10 @@ fn a_defragmentation_never_gets_the_reserve_but_the_database_that_it_has_made_do
     let used = member.disk.used();
     let copy = Path::new(SNAP).join("db.tmp.1");
     member.disk.open(&copy, Open::Create(0o600)).expect("a file");
-    assert_eq!(member.refuse(1, "db.tmp.1", Duration::ZERO), Recourse::Fail);
+    assert_eq!(member.refuse(1, "db.tmp.1", Duration::ZERO), DiskFullAction::Fail);
     assert_eq!(member.disk.used(), used);
     member.disk.rename(&copy, &Path::new(SNAP).join("db")).expect("renamed");
-    assert_eq!(member.refuse(2, "db.tmp.1", Duration::ZERO), Recourse::Repeat);
+    assert_eq!(member.refuse(2, "db.tmp.1", Duration::ZERO), DiskFullAction::Repeat);
 }
 
 #[test]
@@ -128,28 +128,28 @@ fn a_new_segment_gets_the_space_of_old_ones_but_not_the_reserve() {
     let mut member = Member::new(10 * SEGMENT, 100 * SEGMENT);
     member.measure(0, 0);
     let path = Path::new(WAL).join("0.tmp");
-    for expected in [Recourse::Repeat, Recourse::Fail] {
+    for expected in [DiskFullAction::Repeat, DiskFullAction::Fail] {
         let call = Call::Preallocate(SEGMENT);
-        let recourse = member.reserve.handle_full(Duration::ZERO, &path, call, Duration::ZERO, 28);
-        assert_eq!((recourse, member.disk.used()), (expected, 2 * SEGMENT));
+        let action = member.reserve.handle_full(Duration::ZERO, &path, call, Duration::ZERO, 28);
+        assert_eq!((action, member.disk.used()), (expected, 2 * SEGMENT));
     }
 }
 
 #[test]
 fn a_write_waits_for_space_unless_the_member_is_not_needed_or_stops() {
     let mut member = Member::new(10 * SEGMENT, 10 * SEGMENT);
-    assert_eq!(member.refuse(0, "db", Duration::ZERO), Recourse::Repeat);
-    assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), Recourse::Wait);
+    assert_eq!(member.refuse(0, "db", Duration::ZERO), DiskFullAction::Repeat);
+    assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), DiskFullAction::Wait);
     member.reserve.set_dispensable(true);
-    assert_eq!(member.refuse(0, "db", TIMEOUT / 2), Recourse::Wait);
+    assert_eq!(member.refuse(0, "db", TIMEOUT / 2), DiskFullAction::Wait);
     // The time in which the member was needed does not count.
-    assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), Recourse::Wait);
-    assert_eq!(member.refuse(TIMEOUT.as_secs(), "db", TIMEOUT), Recourse::Fail);
+    assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), DiskFullAction::Wait);
+    assert_eq!(member.refuse(TIMEOUT.as_secs(), "db", TIMEOUT), DiskFullAction::Fail);
     assert!(member.measure(0, 0).is_blocked);
     member.reserve.stop();
     let space = member.measure(9, 0);
     assert_eq!((space.is_blocked, space.log_bytes), (false, SEGMENT));
-    assert_eq!(member.refuse(9, "db", Duration::ZERO), Recourse::Fail);
+    assert_eq!(member.refuse(9, "db", Duration::ZERO), DiskFullAction::Fail);
 }
 
 #[test]

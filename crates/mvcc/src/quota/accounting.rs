@@ -16,7 +16,7 @@ use crate::Rev;
 pub const CHILDREN_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct Accounting {
     pub(super) rules: Rules,
     rules_checksum: u32,
     /// The accounts of plain prefixes and of children.
@@ -32,7 +32,7 @@ pub(super) struct Ledger {
     pub(super) counted_revision: i64,
 }
 
-impl Ledger {
+impl Accounting {
     pub(super) fn set_rules(&mut self, rules: &Rules) {
         let Self { tenants, parents, totals, queues, .. } = self;
         let mut apply_limits = |account: &mut Account, limits: Option<_>| {

@@ -8,7 +8,7 @@ use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::membershippb::ClusterVersionSetRequest;
-use apply::precautions::{Draft, is_due_for_txn, is_due_under_alarm};
+use apply::compatibility::{Draft, is_due_for_txn, is_due_under_alarm};
 use apply::{Answer, Command, Input, Outcome, Output};
 use auth::Identity;
 use cluster::{Alarms, Version};
