@@ -5,7 +5,8 @@
 //! their lock file and in one directory, and passes the descriptions to the tool.
 //!
 //! The tool sees neither the types of parameters and fields, nor items that a crate exports from
-//! another. The programs in `tests/released` check those.
+//! another. The programs in `tests/released` check those, and `cargo xtask exposed` lists the
+//! latter.
 
 mod releases;
 mod report;
@@ -20,7 +21,7 @@ use report::BreakingChange;
 
 /// The public crates. The last two are public as a whole, because `wal` needs the one and `server`
 /// exports the other.
-const CRATES: [&str; 8] =
+pub(crate) const CRATES: [&str; 8] =
     ["client", "raft", "raft-node", "server", "transport", "wal", "platform", "tls"];
 
 /// The version whose checks the list of accepted breaks names. It must read the JSON of the pinned
@@ -29,8 +30,8 @@ const TOOL: &str = "cargo-semver-checks@0.51.0";
 /// The tool's exit code if it has found breaks.
 const FOUND_BREAKS: i32 = 100;
 /// The flags with which the tool would run rustdoc.
-const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format=json --cap-lints=allow \
-                             --document-private-items --document-hidden-items";
+pub(crate) const RUSTDOC_FLAGS: &str = "-Z unstable-options --output-format=json --cap-lints=allow \
+                                        --document-private-items --document-hidden-items";
 
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
     if !args.is_empty() {
@@ -159,7 +160,7 @@ fn generate_rustdoc_json(sources: &Path, dir: &Path, descriptions: &Path) -> Res
 }
 
 /// The file in which rustdoc describes a crate.
-fn description(dir: &Path, name: &str) -> PathBuf {
+pub(crate) fn description(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{}.json", name.replace('-', "_")))
 }
 
@@ -199,7 +200,7 @@ fn report_result(release: &Release<'_>, name: &str, breaking_changes: &[Breaking
     false
 }
 
-fn run_command(command: &mut Command) -> Result<(), String> {
+pub(crate) fn run_command(command: &mut Command) -> Result<(), String> {
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{command:?} has ended with {status}")),
@@ -215,6 +216,6 @@ fn make_empty(dir: &Path) -> Result<(), String> {
 }
 
 /// Makes an error name its file.
-fn path_error(path: &Path) -> impl Fn(io::Error) -> String {
+pub(crate) fn path_error(path: &Path) -> impl Fn(io::Error) -> String {
     move |err| format!("{}: {err}", path.display())
 }
