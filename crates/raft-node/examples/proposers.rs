@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::Duration;
 
-use raft::{Config, EntryType, MemoryStorage, Peer};
+use raft::{Config, MemoryStorage, Peer};
 use raft_node::Node;
 
 const PROPOSERS: usize = 3;
@@ -40,7 +40,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         });
         // A member of a larger cluster would send `ready.messages` here.
         for entry in ready.committed_entries.iter() {
-            if entry.entry_type == EntryType::Normal && !entry.data.is_empty() {
+            if let Some(change) = entry.decode_conf_change()? {
+                node.apply_conf_change(&change)?;
+            } else if !entry.data.is_empty() {
                 println!("committed: {}", String::from_utf8_lossy(&entry.data));
                 applied += 1;
             }

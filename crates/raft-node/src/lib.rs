@@ -49,8 +49,13 @@
 //!             }
 //!         });
 //!         // a cluster of one has no messages to send
-//!         let data = ready.committed_entries.iter().map(|entry| entry.data.clone());
-//!         applied.extend(data.filter(|data| data == "hello"));
+//!         for entry in &ready.committed_entries {
+//!             match entry.decode_conf_change().expect("the leader has checked it") {
+//!                 Some(change) => drop(handler.apply_conf_change(&change)),
+//!                 None if entry.data.is_empty() => {}
+//!                 None => applied.push(entry.data.clone()),
+//!             }
+//!         }
 //!         let is_done = !applied.is_empty();
 //!         handler.advance(ready);
 //!         if is_done {

@@ -184,9 +184,10 @@ impl<S: Storage> Node<S> {
     // ---- the configuration ----
 
     /// Applies a committed configuration change. The application must call this for each such entry
-    /// when it applies the entry, unless it rejects the change. Returns the configuration to store
-    /// with the next snapshot. If the change removes this member, proposals wait from now on until
-    /// there is another leader.
+    /// when it applies the entry, unless it rejects the change; [`Entry::decode_conf_change`]
+    /// returns it. Returns the configuration to store with the next snapshot. If the change adds a
+    /// member, [take that snapshot now](raft#adding-a-member-after-a-compaction). If it removes
+    /// this member, proposals wait from now on until there is another leader.
     ///
     /// # Errors
     /// [`Error::Stopped`], or [`Error::ConfChange`], see [`RawNode::apply_conf_change`]. (etcd
@@ -244,8 +245,8 @@ impl<S: Storage> Node<S> {
         let _ = self.with_raw(|raw| raw.report_unreachable(id));
     }
 
-    /// Reports how sending a snapshot to `id` ended. A failure must be reported, or the leader
-    /// sends that member no more entries.
+    /// Reports how sending a snapshot to `id` ended. Report each outcome; see
+    /// [`RawNode::report_snapshot`].
     pub fn report_snapshot(&self, id: u64, status: SnapshotStatus) {
         // A stopped member ignores reports.
         let _ = self.with_raw(|raw| raw.report_snapshot(id, status));
@@ -267,6 +268,23 @@ impl<S: Storage> Node<S> {
     /// [`Error::Stopped`].
     pub fn basic_status(&self) -> Result<BasicStatus, Error> {
         self.with_raw(|raw| raw.basic_status())
+    }
+
+    /// On a leader, returns the members that cannot catch up with its snapshot; see
+    /// [`RawNode::members_needing_newer_snapshot`].
+    ///
+    /// # Errors
+    /// [`Error::Stopped`].
+    pub fn members_needing_newer_snapshot(&self) -> Result<Vec<u64>, Error> {
+        self.with_raw(|raw| raw.members_needing_newer_snapshot())
+    }
+
+    /// Returns how many snapshots this member has refused; see [`RawNode::refused_snapshots`].
+    ///
+    /// # Errors
+    /// [`Error::Stopped`].
+    pub fn refused_snapshots(&self) -> Result<u64, Error> {
+        self.with_raw(|raw| raw.refused_snapshots())
     }
 
     /// Returns the log lines since the last call: those of Raft, and those about changes of leader

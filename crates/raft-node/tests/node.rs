@@ -688,3 +688,23 @@ fn three_members_in_tasks_transfer_leadership_and_read() {
     ]);
     assert_eq!(reads.into_inner().expect("one thread"), [(commit, Bytes::from_static(b"r"))]);
 }
+
+#[test]
+fn both_sides_report_a_snapshot_that_does_not_list_its_recipient() {
+    let leader = leader_of_one();
+    leader.with_storage(|storage| {
+        let last_index = raft::Storage::last_index(storage);
+        storage.create_snapshot(last_index, None, Bytes::new()).expect("newer");
+        storage.compact(last_index).expect("not compacted yet");
+    });
+    let change = ConfChange { node_id: 2, ..ConfChange::default() };
+    leader.apply_conf_change(&change.to_v2()).expect("possible");
+    let joiner = Node::restart(Config::new(2), MemoryStorage::new()).expect("a valid config");
+    for (from, to) in [(&leader, &joiner), (&joiner, &leader), (&leader, &joiner)] {
+        for message in handle(from).0 {
+            to.step(message).wait().expect("a correct message");
+        }
+    }
+    assert_eq!(leader.members_needing_newer_snapshot(), Ok(vec![2]));
+    assert_eq!(joiner.refused_snapshots(), Ok(1));
+}

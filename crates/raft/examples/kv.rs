@@ -1,6 +1,6 @@
 //! A key-value store on three members, all in memory and on one thread. It shows everything from
-//! the bootstrap of the cluster to the restart of a member that needs a snapshot. There is no
-//! randomness and no clock, so the output is the same each time.
+//! the bootstrap of the cluster to the restart of a member that needs a snapshot, and a change that
+//! adds two members. There is no randomness and no clock, so the output is the same each time.
 //!
 //! `cargo run -p raft --example kv`
 
@@ -8,10 +8,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use raft::{
-    ConfChange, ConfState, Config, Entry, MemoryStorage, Message, Peer, RawNode, ReadState,
-    Snapshot, StateType,
+    Bytes, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Config, Entry, MemoryStorage,
+    Message, MessageType, Peer, RawNode, ReadState, Snapshot, SnapshotStatus, StateType,
 };
 
 fn main() {
@@ -72,7 +71,8 @@ impl Member {
     }
 
     /// Restarts a member from its disk. The state machine starts with the last snapshot; Raft
-    /// returns the entries after it again as they are known to be committed.
+    /// returns the entries after it again as they are known to be committed. A member that joins an
+    /// existing cluster starts in the same way, with an empty disk.
     fn restart(id: u64, disk: MemoryStorage) -> Self {
         let snapshot = raft::Storage::snapshot(&disk).expect("in memory");
         let store = Store::load(&snapshot.data);
@@ -121,9 +121,16 @@ impl Member {
                 self.apply(entry);
             }
             self.reads.append(&mut ready.read_states);
+            let has_conf_change =
+                ready.committed_entries.iter().any(|entry| entry.entry_type.is_conf_change());
 
             // 4. Tell Raft that the work is done, so that it can return more.
             self.node.advance(ready);
+
+            // A new member refuses a snapshot that does not list it, so replace the old one.
+            if has_conf_change {
+                self.compact();
+            }
         }
         outgoing
     }
@@ -137,10 +144,8 @@ impl Member {
     }
 
     fn apply(&mut self, entry: &Entry) {
-        if entry.entry_type.is_conf_change() {
-            let change =
-                ConfChange::decode(entry.data.clone()).expect("all changes here have this format");
-            self.conf_state = self.node.apply_conf_change(&change.to_v2()).expect("possible");
+        if let Some(change) = entry.decode_conf_change().expect("the leader has checked it") {
+            self.conf_state = self.node.apply_conf_change(&change).expect("possible");
         } else {
             // the data is empty in the first entry of each new leader
             self.store.apply(&String::from_utf8_lossy(&entry.data));
@@ -192,14 +197,18 @@ impl Cluster {
                 self.network.extend(member.handle_ready(&mut self.log));
             }
             let Some(m) = self.network.pop_front() else { return };
-            match self.up.get_mut(&m.to) {
+            let Message { msg_type, from, to, .. } = m;
+            let is_delivered = self.up.contains_key(&to);
+            if is_delivered {
                 // an error would mean that the sender is faulty or was removed
-                Some(member) => member.node.step(m).expect("these are correct"),
-                None => {
-                    if let Some(sender) = self.up.get_mut(&m.from) {
-                        sender.node.report_unreachable(m.to);
-                    }
-                }
+                self.member(to).node.step(m).expect("these are correct");
+            }
+            let sender = &mut self.member(from).node;
+            match (msg_type, is_delivered) {
+                (MessageType::Snap, true) => sender.report_snapshot(to, SnapshotStatus::Finish),
+                (MessageType::Snap, false) => sender.report_snapshot(to, SnapshotStatus::Failure),
+                (_, true) => {}
+                (_, false) => sender.report_unreachable(to),
             }
         }
     }
@@ -290,8 +299,19 @@ pub(crate) fn run_scenario() -> String {
     cluster.set(1, "size", "small");
     cluster.tick(1);
 
-    for (id, Member { store, .. }) in &cluster.up {
-        cluster.log.line(format!("member {id} has {:?}", store.0));
+    // A change of several members goes through a joint configuration, which the leader leaves
+    // automatically.
+    cluster.log.line("members 4 and 5 are added");
+    let changes = [4, 5].map(|node_id| {
+        cluster.up.insert(node_id, Member::restart(node_id, MemoryStorage::new()));
+        ConfChangeSingle { change_type: ConfChangeType::AddNode, node_id }
+    });
+    let change = ConfChangeV2 { changes: changes.into(), ..ConfChangeV2::default() };
+    cluster.member(1).node.propose_conf_change_v2(&change).expect("there is a leader");
+    cluster.tick(3);
+
+    for (id, Member { store, conf_state, .. }) in &cluster.up {
+        cluster.log.line(format!("member {id} has {:?} with {conf_state}", store.0));
     }
     cluster.log.0
 }

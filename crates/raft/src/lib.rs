@@ -45,12 +45,27 @@
 //!    step 1. (A leader's appends to its followers promise nothing, so a leader may send while it
 //!    is still writing: thesis §10.2.1.)
 //! 3. Replace the state machine's state with `snapshot`, then apply `committed_entries`. Pass
-//!    configuration changes to [`RawNode::apply_conf_change`] as well. Then respond to the clients
-//!    and reads whose index is applied.
+//!    what [`Entry::decode_conf_change`] finds in them to [`RawNode::apply_conf_change`]. Then
+//!    respond to the clients and reads whose index is applied.
 //! 4. Pass the `Ready` back to [`RawNode::advance`].
 //!
 //! One `Ready` contains the work of all calls since the previous one, so many proposals can share
 //! one fsync.
+//!
+//! # Adding a member after a compaction
+//!
+//! A new member starts with an empty storage and without [`RawNode::bootstrap`]. If the leader has
+//! compacted its log, it sends the member a snapshot. As in etcd, a member refuses a snapshot whose
+//! configuration does not list it, which is true of each snapshot from before it was added. No call
+//! fails, but the member does not catch up. To prevent that:
+//!
+//! 1. Take a snapshot after applying a configuration change, with the [`ConfState`] that
+//!    [`RawNode::apply_conf_change`] has returned. Do so on each member, since any may lead later.
+//! 2. Call [`RawNode::report_snapshot`] for each snapshot that was sent. Until then, the leader
+//!    sends that member no other.
+//!
+//! Both sides can detect the problem: the leader with [`RawNode::members_needing_newer_snapshot`],
+//! and the new member with [`RawNode::refused_snapshots`]. The same two steps repair it.
 //!
 //! # Synchronous and asynchronous storage writes
 //!
@@ -69,8 +84,10 @@
 //! # Examples
 //!
 //! `examples/kv.rs` is a key-value store on three members. It shows everything from the bootstrap
-//! of the cluster to a member that has missed so much that it needs a snapshot, in one file to be
+//! of the cluster to a restart from a snapshot and a joint configuration change, in one file to be
 //! read from top to bottom. Run it with `cargo run -p raft --example kv`.
+//!
+//! For an application with a disk, start from `examples/counter.rs` of the crate `wal`.
 //!
 //! One node on its own:
 //!
@@ -89,7 +106,12 @@
 //!         }
 //!         node.storage_mut().append(&ready.entries);
 //!         // then messages, of which a cluster of one has none, then the state machine
-//!         applied.extend(ready.committed_entries.iter().map(|entry| entry.data.clone()));
+//!         for entry in &ready.committed_entries {
+//!             match entry.decode_conf_change().expect("the leader has checked it") {
+//!                 Some(change) => drop(node.apply_conf_change(&change)),
+//!                 None => applied.push(entry.data.clone()),
+//!             }
+//!         }
 //!         node.advance(ready);
 //!     }
 //! };
@@ -98,9 +120,8 @@
 //! handle(&mut node);
 //! node.propose("hello".into())?;
 //! handle(&mut node);
-//! // the change that adds the member, the entry that opens the term, the proposal
-//! assert_eq!(applied.len(), 3);
-//! assert_eq!(applied[2], "hello");
+//! // the entry that opens the term, and the proposal
+//! assert_eq!(applied, ["", "hello"]);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -151,6 +172,7 @@ mod storage;
 pub mod trace;
 pub mod tracker;
 
+pub use bytes::Bytes;
 pub use confchange::ConfChangeError;
 pub use config::{
     Config, ConfigError, LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, NO_LIMIT, NONE, ReadOnlyOption,
@@ -168,3 +190,8 @@ pub use raw_node::{Peer, RawNode, Ready, SnapshotStatus};
 pub use read_only::ReadState;
 pub use status::{BasicStatus, OwnedStatus, Status};
 pub use storage::{MemoryStorage, Storage, StorageError};
+
+/// Compiles the examples in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/reference/rust-raft.md")]
+struct Manual;

@@ -42,7 +42,8 @@ impl EntryType {
         })
     }
 
-    /// Whether the entry changes the configuration, in either format.
+    /// Whether the entry changes the configuration, in either format. The two formats are not
+    /// compatible, so decode the change with [`Entry::decode_conf_change`].
     pub const fn is_conf_change(self) -> bool {
         matches!(self, Self::ConfChange | Self::ConfChangeV2)
     }
@@ -74,6 +75,20 @@ impl Entry {
     /// Returns the entry's position in the log.
     pub const fn id(&self) -> EntryId {
         EntryId { term: self.term, index: self.index }
+    }
+
+    /// Decodes the configuration change in this entry, in either format, for
+    /// [`RawNode::apply_conf_change`](crate::RawNode::apply_conf_change). Returns `None` for a
+    /// normal entry. The newer format has no [`ConfChange::id`], so put request IDs in the context.
+    ///
+    /// # Errors
+    /// If the change is malformed. A leader rejects the proposal of such an entry.
+    pub fn decode_conf_change(&self) -> Result<Option<ConfChangeV2>, DecodeError> {
+        Ok(match self.entry_type {
+            EntryType::Normal => None,
+            EntryType::ConfChange => Some(ConfChange::decode(self.data.clone())?.to_v2()),
+            EntryType::ConfChangeV2 => Some(ConfChangeV2::decode(self.data.clone())?),
+        })
     }
 }
 
@@ -139,6 +154,11 @@ impl ConfState {
     /// Returns `auto_leave`, where `None` means false.
     pub fn is_auto_leave(&self) -> bool {
         self.auto_leave == Some(true)
+    }
+
+    /// Whether `id` is a voter or a learner. Each of `learners_next` is an outgoing voter.
+    pub(crate) fn contains(&self, id: u64) -> bool {
+        [&self.voters, &self.learners, &self.voters_outgoing].iter().any(|ids| ids.contains(&id))
     }
 
     /// Whether both describe the same configuration, whatever the order of their IDs.

@@ -14,6 +14,8 @@ mod tracing;
 mod transfer;
 mod validate;
 
+use std::collections::BTreeMap;
+
 use crate::config::{Config, ConfigError, NONE};
 use crate::error::Error;
 use crate::log::RaftLog;
@@ -44,6 +46,9 @@ struct LeaderState {
     /// Payload of the entries that this leader has appended and that are not applied yet. It may be
     /// too low, because entries of earlier terms are subtracted as well when they are applied.
     uncommitted_size: u64,
+    /// For each follower whose last snapshot did not list it, the index of that snapshot. This is
+    /// only reported to the application; the algorithm does not read it.
+    outdated_snapshots: BTreeMap<u64, u64>,
 }
 
 /// The Raft state of one member.
@@ -66,6 +71,8 @@ pub(crate) struct Raft<S> {
     timers: Timers,
     /// Whether this member needs its own durable vote to win an election.
     pub(crate) needs_own_vote: bool,
+    /// How many snapshots this member has refused because they did not list it.
+    pub(crate) refused_snapshots: u64,
     pub(crate) logger: Logger,
     tracer: Option<Box<dyn Tracer>>,
 }
@@ -106,6 +113,7 @@ impl<S: Storage> Raft<S> {
                 rng: Rng::new(config.seed, config.id),
             },
             needs_own_vote: true,
+            refused_snapshots: 0,
             logger: Logger::new(config.log_level),
             config,
             tracer,

@@ -230,8 +230,9 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Applies a committed configuration change. The application must call this for each such entry
-    /// when it applies the entry, unless it rejects the change. Returns the configuration to store
-    /// with the next snapshot.
+    /// when it applies the entry, unless it rejects the change; [`Entry::decode_conf_change`]
+    /// returns it. Returns the configuration to store with the next snapshot. If the change adds a
+    /// member, [take that snapshot now](crate#adding-a-member-after-a-compaction).
     ///
     /// The error `Superseded` can occur with `async_storage_writes` and may be ignored. Any other
     /// error means that the change is impossible and has no effect. The leader rejects only some
@@ -284,9 +285,9 @@ impl<S: Storage> RawNode<S> {
         self.report(MessageType::Unreachable, id, false);
     }
 
-    /// Reports how sending a snapshot to `id` ended. A failure must be reported, or the leader
-    /// never sends that member entries again. Reporting a success is optional, because the member's
-    /// own response shows it too.
+    /// Reports how sending a snapshot to `id` ended. Report each outcome. Otherwise the leader
+    /// never sends that member entries again if the snapshot was lost or refused, or if the log was
+    /// compacted beyond it in the meantime.
     pub fn report_snapshot(&mut self, id: u64, status: SnapshotStatus) {
         self.report(MessageType::SnapStatus, id, status == SnapshotStatus::Failure);
     }
@@ -376,6 +377,21 @@ impl<S: Storage> RawNode<S> {
     /// Calls `visit` with the progress of each member in the order of IDs. Does not allocate.
     pub fn with_progress(&self, mut visit: impl FnMut(u64, &Progress)) {
         self.raft.trk.progress.iter().for_each(|(id, progress)| visit(id, progress));
+    }
+
+    /// On a leader, returns the members that cannot catch up because the last snapshot sent to them
+    /// does not list them; see [the remedy](crate#adding-a-member-after-a-compaction). A member
+    /// leaves the list when it is sent a snapshot that lists it, catches up or is removed. The list
+    /// is empty on other members.
+    pub fn members_needing_newer_snapshot(&self) -> Vec<u64> {
+        self.raft.members_needing_newer_snapshot()
+    }
+
+    /// Returns how many snapshots this member has refused since its start because they did not list
+    /// it. While the count rises, the leader [needs a newer
+    /// snapshot](crate#adding-a-member-after-a-compaction).
+    pub const fn refused_snapshots(&self) -> u64 {
+        self.raft.refused_snapshots
     }
 
     /// Returns the tracer that this member was started with.

@@ -62,16 +62,10 @@ pub(crate) fn open(id: u64) -> Result<RecoveredState, Error> {
     } else {
         Wal::create(disk, &wal_dir, &Metadata::default(), Options::default())?.close()?;
     }
-    let from = snapshot.as_ref().map(record).unwrap_or_default();
+    let from = snapshot.as_ref().map(SnapshotRecord::from).unwrap_or_default();
     log(&format!("loading WAL at term {} and index {}", from.term, from.index));
     let (wal, replay) = Wal::open(disk, &wal_dir, &from, Options::default())?;
-
-    let mut storage = MemoryStorage::new();
-    if let Some(snapshot) = snapshot {
-        storage.apply_snapshot(snapshot).expect("the storage is empty");
-    }
-    storage.set_hard_state(replay.hard_state);
-    storage.append(&replay.entries);
+    let storage = replay.into_storage(snapshot.unwrap_or_default());
     Ok(RecoveredState { files: Files { wal, snapshotter }, storage, has_old_wal })
 }
 
@@ -80,17 +74,8 @@ impl Files {
     /// does not exist.
     pub(crate) fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         self.snapshotter.save(snapshot)?;
-        self.wal.save_snapshot(&record(snapshot))?;
+        self.wal.save_snapshot(&SnapshotRecord::from(snapshot))?;
         self.wal.release(snapshot.metadata.index);
         Ok(())
-    }
-}
-
-fn record(snapshot: &Snapshot) -> SnapshotRecord {
-    let metadata = &snapshot.metadata;
-    SnapshotRecord {
-        index: metadata.index,
-        term: metadata.term,
-        conf_state: Some(metadata.conf_state.clone()),
     }
 }

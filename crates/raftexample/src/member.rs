@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft::{
-    ConfChange, ConfChangeType, ConfChangeV2, ConfState, Config, Entry, EntryType, MemoryStorage,
-    MessageType, Peer, RawNode, Snapshot, Storage,
+    ConfChange, ConfChangeType, ConfChangeV2, ConfState, Config, Entry, MemoryStorage, MessageType,
+    Peer, RawNode, Snapshot, Storage,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Duration, MissedTickBehavior, interval};
@@ -242,22 +242,16 @@ impl Member {
     }
 
     fn apply_entry(&mut self, entry: &Entry) -> Result<(), StopReason> {
-        match entry.entry_type {
+        match entry.decode_conf_change() {
             // The first entry of each new leader is empty.
-            EntryType::Normal if entry.data.is_empty() => {}
-            EntryType::Normal => {
+            Ok(None) if entry.data.is_empty() => {}
+            Ok(None) => {
                 if let Err(err) = self.store.apply(&entry.data) {
                     log(&format!("could not decode message ({err})"));
                 }
             }
-            EntryType::ConfChange => match ConfChange::decode(entry.data.clone()) {
-                Ok(change) => self.apply_conf_change(&change.to_v2(), &change.context)?,
-                Err(err) => log(&format!("could not decode a change of members ({err})")),
-            },
-            EntryType::ConfChangeV2 => match ConfChangeV2::decode(entry.data.clone()) {
-                Ok(change) => self.apply_conf_change(&change, &change.context)?,
-                Err(err) => log(&format!("could not decode a change of members ({err})")),
-            },
+            Ok(Some(change)) => self.apply_conf_change(&change, &change.context)?,
+            Err(err) => log(&format!("could not decode a change of members ({err})")),
         }
         self.applied_index = entry.index;
         Ok(())

@@ -7,9 +7,8 @@
 
 use std::path::Path;
 
-use platform::OsDisk;
 use raft::{Entry, HardState};
-use wal::{Metadata, Options, SnapshotRecord, Wal};
+use wal::{Metadata, Options, OsDisk, SnapshotRecord, Wal};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let disk = OsDisk;

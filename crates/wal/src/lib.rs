@@ -7,6 +7,9 @@
 //! `platform::MemDisk`, with crashes and bit flips. Tools that inspect a corrupted WAL use
 //! [`read_until_damage`], a [`Survey`] and [`scan`].
 //!
+//! `examples/counter.rs` is a complete Raft application on this crate, with the order of writes
+//! that survives a crash at any point. Pass [`OsDisk`] wherever a [`Disk`] is needed.
+//!
 //! ```text
 //! wal/0000000000000000-0000000000000000.wal    <sequence>-<index of its first entry>, hexadecimal
 //! wal/0000000000000001-00000000000021a0.wal    64,000,000 bytes reserved, truncated when it is full
@@ -41,6 +44,7 @@ pub use error::{Error, Reason};
 pub use lock::{Lock, lock};
 pub use lookup::{Bookmark, Excerpt, Lookup};
 pub use names::exists;
+pub use platform::{Disk, OsDisk};
 pub use record::{Metadata, SnapshotRecord};
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
 pub use survey::Survey;

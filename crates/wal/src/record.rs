@@ -1,6 +1,6 @@
 //! Frames and records: `walpb.Record`, `walpb.Snapshot` and the metadata of the server.
 
-use raft::{ConfState, Entry, HardState};
+use raft::{ConfState, Entry, HardState, Snapshot};
 
 use crate::proto::{Fields, Malformed, Value, put_bytes, put_uint, put_varint};
 
@@ -223,6 +223,19 @@ pub struct SnapshotRecord {
     /// The members as of `index`; `None` only in the record that begins a WAL, and in records of
     /// etcd before 3.5.
     pub conf_state: Option<ConfState>,
+}
+
+impl From<&Snapshot> for SnapshotRecord {
+    /// Returns the record that refers to a snapshot. For an empty snapshot, it opens a WAL at its
+    /// beginning.
+    fn from(snapshot: &Snapshot) -> Self {
+        let metadata = &snapshot.metadata;
+        Self {
+            index: metadata.index,
+            term: metadata.term,
+            conf_state: Some(metadata.conf_state.clone()),
+        }
+    }
 }
 
 impl SnapshotRecord {

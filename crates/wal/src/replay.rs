@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use platform::{Disk, Open};
-use raft::{Entry, HardState};
+use raft::{Entry, HardState, MemoryStorage, Snapshot};
 
 use crate::decoder::{Decoder, Next, SegmentSource};
 use crate::error::IoContext;
@@ -32,6 +32,21 @@ pub struct Replay {
     pub entries: Vec<Entry>,
     /// Whether a torn tail was truncated.
     pub is_repaired: bool,
+}
+
+impl Replay {
+    /// Returns the storage to start Raft with. `snapshot` is the one that the WAL was opened at, or
+    /// an empty one if it was opened at its beginning.
+    ///
+    /// # Panics
+    /// If there is a gap between the snapshot and the entries.
+    pub fn into_storage(self, snapshot: Snapshot) -> MemoryStorage {
+        let mut storage = MemoryStorage::new();
+        storage.apply_snapshot(snapshot).expect("an empty storage accepts any snapshot");
+        storage.append(&self.entries);
+        storage.set_hard_state(self.hard_state);
+        storage
+    }
 }
 
 /// Consecutive entries of one term that count, in consecutive entry records.

@@ -205,8 +205,8 @@ impl<S: Storage> Raft<S> {
         }
         assert!(self.state == StateType::Follower, "{id:x} restores a snapshot as {}", self.state);
         let conf_state = &snapshot.metadata.conf_state;
-        let lists = [&conf_state.voters, &conf_state.learners, &conf_state.voters_outgoing];
-        if !lists.iter().any(|ids| ids.contains(&id)) {
+        if !conf_state.contains(id) {
+            self.refused_snapshots += 1;
             log_line!(
                 self.logger,
                 Warning,

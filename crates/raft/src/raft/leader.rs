@@ -6,7 +6,7 @@ use crate::describe::describe_conf_change;
 use crate::error::Error;
 use crate::log::EntryId;
 use crate::logger::log_line;
-use crate::pb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
+use crate::pb::{Entry, EntryType, Message, MessageType};
 use crate::storage::{Storage, StorageError};
 use crate::trace::TraceEventType;
 use crate::tracker::ProgressState;
@@ -88,7 +88,8 @@ impl<S: Storage> Raft<S> {
     /// The check is a best effort, because the current configuration reflects only applied entries.
     /// The one strict rule, a single change at a time, is enforced by `pending_conf_index`.
     fn admit_conf_change(&mut self, entry: &Entry, index: u64) -> bool {
-        let change = decode_conf_change(entry).expect("validated before it is stepped");
+        let change = entry.decode_conf_change().ok().flatten();
+        let change = change.expect("validated before it is stepped");
         let pending_conf_index = self.leader_state.pending_conf_index;
         let is_joint = self.trk.config.voters.is_joint();
         let leaves_joint = change.changes.is_empty();
@@ -299,6 +300,11 @@ impl<S: Storage> Raft<S> {
             Debug,
             "{id:x} paused sending replication messages to {to:x} [{progress}]"
         );
+        if snapshot.metadata.conf_state.contains(to) {
+            self.leader_state.outdated_snapshots.remove(&to);
+        } else {
+            self.leader_state.outdated_snapshots.insert(to, index);
+        }
         self.send(Message {
             msg_type: MessageType::Snap,
             to,
@@ -306,6 +312,14 @@ impl<S: Storage> Raft<S> {
             ..Message::default()
         });
         true
+    }
+
+    /// Returns the followers whose last snapshot did not list them, and that are still behind it.
+    pub(crate) fn members_needing_newer_snapshot(&self) -> Vec<u64> {
+        let is_behind =
+            |id, index| self.trk.progress.get(id).is_some_and(|p| p.match_index < index);
+        let sent = self.leader_state.outdated_snapshots.iter();
+        sent.filter_map(|(&id, &index)| is_behind(id, index).then_some(id)).collect()
     }
 
     pub(super) fn broadcast_heartbeat(&mut self) {
@@ -491,17 +505,5 @@ impl<S: Storage> Raft<S> {
 
     pub(crate) fn is_leader(&self) -> bool {
         self.state == StateType::Leader
-    }
-}
-
-/// Decodes the configuration change in an entry of either format. `None` if there is no valid
-/// change.
-pub(super) fn decode_conf_change(entry: &Entry) -> Option<ConfChangeV2> {
-    match entry.entry_type {
-        EntryType::Normal => None,
-        EntryType::ConfChange => {
-            ConfChange::decode(entry.data.clone()).ok().map(|change| change.to_v2())
-        }
-        EntryType::ConfChangeV2 => ConfChangeV2::decode(entry.data.clone()).ok(),
     }
 }

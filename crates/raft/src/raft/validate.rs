@@ -2,10 +2,9 @@
 //! handles messages relies on these checks.
 
 use super::Raft;
-use super::leader::decode_conf_change;
 use crate::config::{NONE, is_local_target};
 use crate::error::Error;
-use crate::pb::{Message, MessageType};
+use crate::pb::{Entry, Message, MessageType};
 use crate::storage::Storage;
 
 impl<S: Storage> Raft<S> {
@@ -59,7 +58,7 @@ pub(crate) fn validate_proposal(m: &Message) -> Result<(), &'static str> {
     if m.entries.is_empty() {
         return Err("no entries");
     }
-    let is_malformed = |entry| decode_conf_change(entry).is_none();
+    let is_malformed = |entry: &Entry| entry.decode_conf_change().is_err();
     if m.entries.iter().any(|entry| entry.entry_type.is_conf_change() && is_malformed(entry)) {
         return Err("malformed configuration change");
     }

@@ -10,10 +10,7 @@ use super::Failure;
 use crate::config::{Config, NO_LIMIT, is_local_target};
 use crate::describe::{describe_entries, describe_message, describe_ready, quoted};
 use crate::logger::Level;
-use crate::pb::{
-    ConfChange, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType,
-    Snapshot,
-};
+use crate::pb::{ConfState, Entry, HardState, Message, MessageType, Snapshot};
 use crate::raw_node::RawNode;
 use crate::storage::{MemoryStorage, Storage, StorageError};
 use crate::trace::{TraceEvent, Tracer};
@@ -397,14 +394,7 @@ impl Cluster {
 
     fn apply(&mut self, id: u64, entries: &[Entry]) -> Result<(), Failure> {
         for entry in entries {
-            let change = match entry.entry_type {
-                EntryType::Normal => None,
-                EntryType::ConfChange => {
-                    Some(ConfChange::decode(entry.data.clone()).map(|change| change.to_v2()))
-                }
-                EntryType::ConfChangeV2 => Some(ConfChangeV2::decode(entry.data.clone())),
-            };
-            let change = change.transpose().map_err(Failure::reported)?;
+            let change = entry.decode_conf_change().map_err(Failure::reported)?;
             let conf_state = match &change {
                 Some(change) => Some(
                     self.with_node(id, |node| node.apply_conf_change(change))?

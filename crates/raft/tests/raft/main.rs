@@ -6,6 +6,7 @@ mod codec;
 mod example;
 mod fuzz;
 mod hostile;
+mod membership;
 mod own_scripts;
 mod random_schedules;
 mod regressions;

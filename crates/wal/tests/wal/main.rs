@@ -2,6 +2,7 @@
 
 mod bits;
 mod crash;
+mod example;
 mod format;
 mod lookup;
 mod snap;
