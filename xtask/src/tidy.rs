@@ -72,7 +72,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     check_manifests(&texts, &mut findings);
     released::check(&texts, &mut findings);
     targets::check(&texts, &rust, &mut findings);
-    layers::check(&rust, &mut findings);
+    layers::check(&texts, &rust, &mut findings);
     manual::check(&texts, &mut findings);
     let mut code = CodeIndex::default();
     for (text, _) in &rust {

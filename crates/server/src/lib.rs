@@ -1,43 +1,55 @@
-//! A complete member: configuration, data directory, listeners, threads and queues.
+//! An etcd-compatible server that runs in your process, for tests and for applications.
 //!
-//! [`Member::start`] takes a [`Config`] and starts all threads; [`Member::stop`] shuts them down.
-//! [`log`] configures logging. No logic that needs unit tests belongs here: the crates below make
-//! the decisions. The tests of `rpc`, `client` and `etcd` start whole members.
+//! It serves any etcd v3 client, reads and writes etcd's files, and forms clusters with etcd.
 //!
-//! ```text
-//! clients <--> client_io --proposals--> consensus --committed entries--> apply --replies--> client_io
-//!                                        |     ^                         |   |
-//!                                    entries  synced                 events  batches
-//!                                        v     |                         v   v
-//! members <--> peers <--raft messages-->  disk                       watch   commit
+//! # In a test
+//!
+//! [`TestCluster`] starts members on free ports and in a temporary directory, and cleans up when it
+//! is dropped. It can stop and restart them, and works in `#[tokio::test]`.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let etcd = server::TestCluster::start(1)?;
+//! let client = client::Client::connect(client::Config::new(etcd.endpoints())).await?;
+//! client.put("color", "blue").await?;
+//! # Ok(())
+//! # }
 //! ```
 //!
-//! Each of these threads has a file in `threads/` with a function `start`, and `member` calls them
-//! all. A module imports only those below it in this table; `cargo xtask tidy` checks that.
+//! # In an application
 //!
-//! | module | what it is for |
-//! |---|---|
-//! | `member` | starts and stops everything |
-//! | `threads` | the threads, and the order in which they stop |
-//! | `standby` | `--standby`: replication lag and failover; failover detection on every member |
-//! | `heal` | `--self-heal`: startup recovery and periodic hash checks |
-//! | `start` | discovery, joining, opening the data directory, restoring the state |
-//! | `monitors` | comparisons with the other members: hashes, versions, slots to defragment |
-//! | `peers` | requests to and from peers |
-//! | `ports` | listeners, acceptors, and the limits on connections |
-//! | `storage` | disk layers (metrics, failpoints, full disks), mlock, defragmentation |
-//! | `shared` | what every thread needs: queues, state, notices, failpoints |
-//! | `config` | the settings, and the options of each part that follow from them |
-//! | `process` | logging, listening sockets and systemd, from the crate `daemon` |
-//! | `error` | startup errors |
+//! [`Config`] has etcd's settings and defaults. [`Member::start`] returns when the member serves.
+//! Call [`Member::stop`] at the end: a member that is only dropped keeps running.
 //!
 //! ```no_run
 //! let config = server::Config { data_dir: "one.etcd".into(), ..server::Config::default() };
 //! let member = server::Member::start(&config)?;
 //! println!("serving on {:?}", member.client_addresses());
+//! println!("at revision {}", member.status().revision());
 //! member.stop();
 //! # Ok::<(), server::StartError>(())
 //! ```
+//!
+//! | to | use |
+//! |---|---|
+//! | start without waiting for a quorum, or learn of a removal | [`Member::try_launch`] |
+//! | set what [`Config`] has no field for | [`LaunchOptions`], [`settings::ExtraSettings`] |
+//! | change settings while the member runs | [`Member::reconfigurer`] |
+//! | read the leader, the term or the revision | [`Member::status`] |
+//! | see the log | any `tracing` subscriber, or [`log::init`] for etcd's format |
+//!
+//! # What a member does to its process
+//!
+//! A member has its own threads and runtimes, and its own registry of metrics. It installs no
+//! signal handler, panic hook or logger, and changes no resource limit.
+//!
+//! - **It exits the process** with status 1 if its disk fails or its data is corrupt, because it
+//!   must not acknowledge writes that are not durable. It logs the cause, or prints it to standard
+//!   error if errors are not logged.
+//! - **It does not recover from a panic** of one of its threads. Build an application with
+//!   `panic = "abort"`, or exit from a panic hook.
+//! - It sizes its threads, buffers and connection limits as if it had the process to itself.
 
 mod config;
 mod error;
@@ -51,11 +63,12 @@ mod shared;
 mod standby;
 mod start;
 mod storage;
+mod test_cluster;
 mod threads;
 
 /// Changing the settings of a running member: directly with a
 /// [`Reconfigurer`](settings::Reconfigurer), and at the request of clients with
-/// [`Member::launch_with_options`].
+/// [`Member::try_launch`].
 pub mod settings {
     pub use ::settings::ExtraSettings;
     pub use rpc::{
@@ -74,13 +87,14 @@ pub use config::{
 };
 pub use error::{LaunchError, StartError};
 pub use heal::RestartToHeal;
-pub use member::Member;
+pub use member::{Member, MemberStatus};
 pub use process::{bind, log, systemd};
 pub use rpc::DebugPages;
 pub use shared::notices::MemberNotice;
 #[deprecated(note = "renamed to `MemberNotice`")]
 pub use shared::notices::MemberNotice as Notice;
 pub use standby::RestartToTakeOver;
+pub use test_cluster::TestCluster;
 /// The crate with the types of [`Config::client_tls`] and [`Config::peer_security`].
 pub use tls;
 pub use transport::{TlsFiles, TlsVersion};
@@ -98,3 +112,8 @@ pub const GIT_SHA: &str = "quorate";
 /// The compiler of this build, like `rust1.90.0`. It replaces the Go version in the metrics and in
 /// `--version`, and has the same form, because tools parse it.
 pub const GO_VERSION: &str = env!("COMPILER");
+
+/// Compiles the examples in the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/reference/embedding.md")]
+struct Manual;

@@ -1,16 +1,19 @@
 //! A member's lifecycle, from startup to shutdown.
 
+mod status;
 mod wiring;
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
+use std::time::Duration;
 
 use cluster::standby::takeover::Plan;
 use platform::{OsClock, Resources};
 use replica::boot::Start;
-use rpc::{SettingsRequest, State};
+use rpc::{Limits, ReactorMessage, SettingsRequest, State};
 use tracing::info;
 
+pub use self::status::MemberStatus;
 use self::wiring::{Components, Disks};
 use crate::config::options;
 use crate::config::reconfigure::{Reconfigurer, StartupPipes};
@@ -20,6 +23,7 @@ use crate::ports::{Acceptors, Ports};
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
+use crate::shared::spawn::outside_runtime;
 use crate::standby::SharedDetector;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
@@ -32,7 +36,7 @@ use crate::{
     heal, standby,
 };
 
-/// A running member of a cluster.
+/// A running member of a cluster. It runs until [`Member::stop`], even if this value is dropped.
 #[derive(Debug)]
 pub struct Member {
     reconfigurer: Reconfigurer,
@@ -75,10 +79,11 @@ impl Member {
     /// If the configuration, the directory or an address can't be used. Nothing runs then.
     pub fn start(config: &Config) -> Result<Self, StartError> {
         let (sender, notices) = mpsc::channel();
-        let member = Self::launch(config, move |notice| {
+        let notify = move |notice| {
             // The receiver is gone once the member is ready.
             let _ = sender.send(notice);
-        })?;
+        };
+        let member = Self::try_launch(config, notify, &LaunchOptions::default())?;
         match notices.recv() {
             Ok(MemberNotice::Ready) => Ok(member),
             Ok(MemberNotice::Removed) | Err(_) => {
@@ -88,56 +93,60 @@ impl Member {
         }
     }
 
-    /// Like [`Member::start`], but returns as soon as all threads run, whether or not there is a
-    /// leader yet. `notify` is called by threads of the member, and must not wait for the member. A
-    /// first startup with a discovery service blocks until all initial members have registered, and
-    /// one with [`Config::self_heal`] until the other members respond.
+    /// Like [`Member::start`], with further options, but returns as soon as all threads run,
+    /// whether or not there is a leader yet. `notify` is called by threads of the member, and must
+    /// not wait for the member. A first startup with a discovery service blocks until all initial
+    /// members have registered, and one with [`Config::self_heal`] until the other members respond.
+    ///
+    /// # Errors
+    /// As [`Member::start`], with an error that distinguishes more causes and may gain further
+    /// ones.
+    pub fn try_launch(
+        config: &Config,
+        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
+        options: &LaunchOptions,
+    ) -> Result<Self, LaunchError> {
+        outside_runtime(|| Self::launch_with(config, notify, options, None))
+    }
+
+    /// Like [`Member::try_launch`], with the default options.
     ///
     /// # Errors
     /// As [`Member::start`].
+    #[deprecated(note = "use `Member::try_launch`")]
     pub fn launch(
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
-        Self::launch_with_settings(config, notify, None)
+        Ok(Self::try_launch(config, notify, &LaunchOptions::default())?)
     }
 
-    /// Like [`Member::launch`], and passes the requests that arrive at `/debug/settings` to a
+    /// Like [`Member::try_launch`], and passes the requests that arrive at `/debug/settings` to a
     /// queue. The application handles them, since it knows where its settings come from.
     ///
     /// # Errors
     /// As [`Member::start`].
+    #[deprecated(note = "use `Member::try_launch`, with `DebugPages::with_settings`")]
     pub fn launch_with_settings(
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         settings: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, StartError> {
-        Ok(Self::launch_with(config, notify, &LaunchOptions::default(), settings)?)
+        let options = LaunchOptions::default();
+        Ok(outside_runtime(|| Self::launch_with(config, notify, &options, settings))?)
     }
 
-    /// Like [`Member::launch`], with further options.
+    /// Like [`Member::try_launch`], with the errors of [`Member::start`].
     ///
     /// # Errors
     /// As [`Member::start`].
+    #[deprecated(note = "use `Member::try_launch`")]
     pub fn launch_with_options(
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
     ) -> Result<Self, StartError> {
         Ok(Self::try_launch(config, notify, options)?)
-    }
-
-    /// Like [`Member::launch_with_options`], with an error that distinguishes more causes and may
-    /// gain further ones.
-    ///
-    /// # Errors
-    /// As [`Member::start`].
-    pub fn try_launch(
-        config: &Config,
-        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
-        options: &LaunchOptions,
-    ) -> Result<Self, LaunchError> {
-        Self::launch_with(config, notify, options, None)
     }
 
     fn launch_with(
@@ -304,7 +313,14 @@ impl Member {
         };
         let threads = context.start_threads(&shared, components, start_mode, &ready)?;
         let client_addresses = ports.client_addresses();
-        let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready)?;
+        let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready);
+        let acceptors = match acceptors {
+            Ok(acceptors) => acceptors,
+            Err(error) => {
+                threads.stop();
+                return Err(error);
+            }
+        };
 
         let Shared { state, apply, inboxes, metrics, .. } = shared;
         let reconfigurer = Reconfigurer {
@@ -330,7 +346,14 @@ impl Member {
         &self.client_addresses
     }
 
-    /// The member's shared state, such as the leader and the applied index.
+    /// A copy of what the member knows now, such as the leader and the revision.
+    #[must_use]
+    pub fn status(&self) -> MemberStatus {
+        MemberStatus::read(&self.state, self.threads.requests.reader().current_revision())
+    }
+
+    /// The state that the member's threads share. Changing it disturbs the member.
+    #[deprecated(note = "use `Member::status`, or a client for what that lacks")]
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
@@ -341,6 +364,26 @@ impl Member {
     #[must_use]
     pub fn reconfigurer(&self) -> Reconfigurer {
         self.reconfigurer.clone()
+    }
+
+    /// Asks a member without a leader to campaign now. A busy one ignores that.
+    pub(crate) fn skip_election_timeout(&self) {
+        self.threads.consensus.skip_election_timeout();
+    }
+
+    /// Makes [`Member::stop`] close the connections of clients without waiting for them.
+    pub(crate) fn skip_drain(&self) {
+        let Reconfigurer { config, extra_settings, resources, inboxes, .. } = &self.reconfigurer;
+        let limits = options::client_limits(config, extra_settings, *resources);
+        let limits = Arc::new(Limits { drain_timeout: Duration::ZERO, ..limits });
+        for inbox in inboxes.iter() {
+            inbox.push(ReactorMessage::Limits(Arc::clone(&limits)));
+        }
+    }
+
+    /// Makes [`Member::stop`] end without waiting for another member to become the leader.
+    pub(crate) fn skip_leader_transfer(&self) {
+        self.threads.consensus.skip_leader_transfer();
     }
 
     /// Stops the member: accepts no more connections, drains in-flight RPCs, transfers leadership,

@@ -60,7 +60,8 @@ impl Ports {
         let Self { peers, clients, limits } = self;
         let stopper = Stopper::new().map_err(LaunchError::resources)?;
         let mut threads = vec![peers.start(transport, limits.peers.clone(), &stopper)?];
-        threads.extend(clients.start(shared, security, &limits, &stopper, became_ready)?);
+        let clients = clients.start(shared, security, &limits, &stopper, became_ready);
+        threads.extend(clients.inspect_err(|_| stopper.stop())?);
         Ok(Acceptors { ready, stopper, threads })
     }
 }

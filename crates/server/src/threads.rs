@@ -36,6 +36,7 @@ use self::consensus::ConsensusHandle;
 use self::scrub::ScrubHandle;
 use self::trace_export::Exporter;
 use crate::heal::monitor::MonitorHandle;
+use crate::peers::requests::PeerRequests;
 use crate::shared::spawn::join;
 use crate::storage::disk_guard::DiskGuard;
 
@@ -54,6 +55,7 @@ pub(crate) struct Threads {
     pub(crate) watch: JoinHandle<()>,
     pub(crate) scrub: ScrubHandle,
     pub(crate) transport: Arc<Transport>,
+    pub(crate) requests: Arc<PeerRequests>,
     pub(crate) monitor: Option<MonitorHandle>,
     pub(crate) reporters: Reporters,
 }

@@ -1,13 +1,16 @@
-//! Keeps import cycles out of a crate whose `lib.rs` has a table of its modules: each may import
-//! only those below it.
+//! Keeps import cycles out of the crate `server`. A document has a table of its modules, and each
+//! may import only those below it.
 
 use std::collections::HashMap;
 
 use super::source::{Mention, Source, mentions};
 use super::{Finding, Text};
 
-/// The line that begins the table.
-const TABLE_HEAD: &str = "//! | module | what it is for |";
+/// The directory of the modules.
+const DIR: &str = "crates/server/src/";
+/// The document with the table, and the line that begins it.
+const PAGE: &str = "docs/internals/internals.md";
+const TABLE_HEAD: &str = "| module | what it is for |";
 
 /// The modules of one crate.
 struct Layers<'a> {
@@ -18,27 +21,27 @@ struct Layers<'a> {
     rows: HashMap<String, usize>,
 }
 
-/// Checks all crates that have a table.
-pub(super) fn check(rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
-    for (root, root_source) in rust {
-        let Some(dir) = root.path.strip_suffix("/lib.rs") else { continue };
-        let Some(layers) = Layers::read(&root.content, root_source) else { continue };
-        for (text, source) in rust.iter().filter(|(text, _)| text.path != root.path) {
-            if let Some(file) = text.path.strip_prefix(&format!("{dir}/")) {
-                let violations = layers.check(file, source).into_iter();
-                findings.extend(
-                    violations.map(|(line, message)| Finding::new(&text.path, line, message)),
-                );
-            }
+/// Checks all modules against the table.
+pub(super) fn check(texts: &[Text], rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
+    let files =
+        rust.iter().filter_map(|(text, source)| Some((text.path.strip_prefix(DIR)?, source)));
+    let Some((_, root)) = files.clone().find(|(file, _)| *file == "lib.rs") else { return };
+    let page = texts.iter().find(|text| text.path == PAGE);
+    let Some(layers) = page.and_then(|page| Layers::read(&page.content, root)) else {
+        return findings.push(Finding::new(PAGE, 1, format!("no table begins with {TABLE_HEAD}")));
+    };
+    for (file, source) in files.filter(|(file, _)| *file != "lib.rs") {
+        for (line, message) in layers.check(file, source) {
+            findings.push(Finding::new(&format!("{DIR}{file}"), line, message));
         }
     }
 }
 
 impl<'a> Layers<'a> {
-    /// Reads the table and the exports of a `lib.rs`; `None` if it has no table.
+    /// Reads the table of a page, and the exports of `lib.rs`; `None` if there is no table.
     fn read(text: &'a str, source: &Source) -> Option<Self> {
         let table = text.lines().skip_while(|line| *line != TABLE_HEAD);
-        let table = table.take_while(|line| line.starts_with("//! |"));
+        let table = table.take_while(|line| line.starts_with('|'));
         let modules: Vec<&str> = table.filter_map(|row| row.split('`').nth(1)).collect();
         if modules.is_empty() {
             return None;
@@ -58,14 +61,14 @@ impl<'a> Layers<'a> {
     fn check(&self, file: &str, source: &Source) -> Vec<(usize, String)> {
         let module = file.split(['/', '.']).next().unwrap_or_default();
         let Some(module_row) = self.modules.iter().position(|listed| *listed == module) else {
-            return vec![(1, format!("{module} needs a row in the table of modules in lib.rs"))];
+            return vec![(1, format!("{module} needs a row in the table of modules in {PAGE}"))];
         };
         let up_to_root = "super::".repeat(file.split('/').count());
         let violation = |Mention { line, path }: Mention| {
             let in_root = path.strip_prefix("crate::").or(path.strip_prefix(&up_to_root))?;
             let row = *self.rows.get(in_root.split("::").next()?)?;
             let higher = self.modules[..module_row].get(row)?;
-            Some((line, format!("{module} must not import {higher}, which is above it in lib.rs")))
+            Some((line, format!("{module} must not import {higher}, which is above it in {PAGE}")))
         };
         mentions(&source.production).into_iter().filter_map(violation).collect()
     }
@@ -75,18 +78,18 @@ impl<'a> Layers<'a> {
 mod tests {
     use super::*;
 
-    const ROOT: &str = "//! | module | what it is for |
-//! |---|---|
-//! | `high` | uses `low` |
-//! | `low` | the rest |
-
-mod high;
+    const TABLE: &str = "| module | what it is for |
+|---|---|
+| `high` | uses `low` |
+| `low` | the rest |
+";
+    const ROOT: &str = "mod high;
 mod low;
 pub use high::{Top, inner::Deep};
 ";
 
     fn lines(file: &str, text: &str) -> Vec<usize> {
-        let layers = Layers::read(ROOT, &Source::new(ROOT)).expect("a table");
+        let layers = Layers::read(TABLE, &Source::new(ROOT)).expect("a table");
         layers.check(file, &Source::new(text)).iter().map(|(line, _)| *line).collect()
     }
 
@@ -107,8 +110,11 @@ mod tests { use crate::Top; }
     }
 
     #[test]
-    fn every_module_is_in_the_table_if_there_is_one() {
+    fn every_module_is_in_the_table() {
         assert_eq!(lines("new/part.rs", ""), [1]);
-        assert!(Layers::read("mod a;", &Source::new("mod a;")).is_none());
+        let root = Text { path: format!("{DIR}lib.rs"), content: ROOT.to_owned() };
+        let mut findings = Vec::new();
+        check(&[], &[(&root, Source::new(ROOT))], &mut findings);
+        assert_eq!(findings.len(), 1, "a missing table must not turn the check off");
     }
 }

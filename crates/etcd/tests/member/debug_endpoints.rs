@@ -164,8 +164,7 @@ fn check_embedded_guards() {
     };
     let (sender, notices) = mpsc::channel();
     let notify = move |notice| sender.send(notice).unwrap_or_default();
-    let statuses_of = |member: Result<Member, _>| {
-        let member = member.expect("starts");
+    let statuses_of = |member: Member| {
         assert!(matches!(notices.recv(), Ok(MemberNotice::Ready)));
         let address = &member.client_addresses()[0];
         let statuses = [SET_LEVEL, SET_PATH].map(|body| http_with(address, POST, "", body).0);
@@ -173,8 +172,11 @@ fn check_embedded_guards() {
         statuses
     };
     let off = server::LaunchOptions::default().with_pages(DebugPages::default().enabled(false));
-    assert_eq!(statuses_of(Member::launch_with_options(&config, notify.clone(), &off)), [404; 2]);
+    let member = Member::try_launch(&config, notify.clone(), &off);
+    assert_eq!(statuses_of(member.expect("starts")), [404; 2]);
     // A request that reaches this closed queue gets 503.
     let queue = mpsc::sync_channel(1).0;
-    assert_eq!(statuses_of(Member::launch_with_settings(&config, notify, Some(queue))), [503, 403]);
+    #[expect(deprecated, reason = "released programs pass their queue in this way")]
+    let member = Member::launch_with_settings(&config, notify, Some(queue));
+    assert_eq!(statuses_of(member.expect("starts")), [503, 403]);
 }

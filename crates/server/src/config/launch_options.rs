@@ -3,14 +3,16 @@
 use rpc::DebugPages;
 use settings::ExtraSettings;
 
-/// Further options for [`Member::launch_with_options`](crate::Member::launch_with_options). The
-/// defaults are those of the `etcd` binary.
+/// Further options for [`Member::try_launch`](crate::Member::try_launch). The defaults are those of
+/// the `etcd` binary.
 #[derive(Clone, Debug, Default)]
 pub struct LaunchOptions {
     pub(crate) debug_endpoints: DebugPages,
     pub(crate) extra_settings: ExtraSettings,
     pub(crate) reports_to_systemd: bool,
     pub(crate) has_forced_setting: bool,
+    /// Whether the member reserves little disk space and address space, as those of tests do.
+    pub(crate) has_small_files: bool,
 }
 
 impl LaunchOptions {

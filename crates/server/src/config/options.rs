@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use cluster::Version;
 use platform::{Clock, OsClock, Resources};
+use replica::boot;
 use rpc::{Limits, Login, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
 use settings::ExtraSettings;
 
 pub(crate) use self::apply_settings::apply_settings;
-use crate::{Config, LaunchError};
+use crate::{Config, LaunchError, LaunchOptions};
 
 /// The default limit on client I/O threads. All writes pass through one thread for consensus and
 /// one for apply, so further threads help only reads, and each costs memory and descriptors.
@@ -27,6 +28,10 @@ const LOG_MEMORY_DIVISOR: u64 = 32;
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of the applied entries that are cached for slightly lagging followers.
 const LOG_CACHE_BYTES_MAX: usize = 4 << 20;
+/// The size of a WAL segment of a member with small files. Two segments are preallocated.
+const SMALL_SEGMENT_BYTES: u64 = 4_000_000;
+/// The initial size of the database's memory map of such a member.
+const SMALL_MAP_BYTES: u64 = 64 << 20;
 
 /// How many threads serve clients.
 pub(crate) fn client_io_threads(config: &Config, resources: Resources) -> usize {
@@ -100,8 +105,20 @@ pub(crate) fn replica(
     }
 }
 
+/// The options with which the WAL and the database are opened.
+pub(crate) fn boot(config: &Config, options: &LaunchOptions) -> boot::Options {
+    let mut backend = backend(config);
+    let mut log =
+        wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() };
+    if options.has_small_files {
+        backend.map_bytes = SMALL_MAP_BYTES;
+        log.segment_bytes = SMALL_SEGMENT_BYTES;
+    }
+    boot::Options { backend, log, max_learners: config.max_learners }
+}
+
 /// The backend options. An explicit batch interval applies to every batch, as in etcd.
-pub(crate) fn backend(config: &Config) -> backend::Options {
+fn backend(config: &Config) -> backend::Options {
     let defaults = backend::Options::default();
     let is_default_interval = config.backend_batch_interval.is_zero();
     let batch_interval =

@@ -16,6 +16,7 @@ use tracing::warn;
 use wal::snap::Snapshotter;
 
 use super::LaunchContext;
+use crate::config::options;
 use crate::peers::Peers;
 use crate::ports::connection_limit::FdBudget;
 use crate::shared::Shared;
@@ -165,7 +166,9 @@ impl LaunchContext<'_> {
             wal_dir,
             &peers,
             snapshot_gate,
-        )?;
+        )
+        // Apply holds a sender of its own queue, so it does not end by itself.
+        .inspect_err(|_| drop(shared.apply.send(apply::Input::Stop)))?;
         let access_log = reporters.access_log_queue();
         let settings_requests = self.settings_requests.clone();
         let client_io = threads::client_io::start(
@@ -176,10 +179,10 @@ impl LaunchContext<'_> {
             tracer,
             access_log,
             settings_requests,
-        )?;
-        Ok(Threads {
+        );
+        let threads = Threads {
             inboxes: Arc::clone(&shared.inboxes),
-            client_io,
+            client_io: Vec::new(),
             consensus,
             disk,
             disk_guard,
@@ -190,9 +193,17 @@ impl LaunchContext<'_> {
             watch,
             scrub,
             transport: peers.transport,
+            requests: peers.requests,
             monitor,
             reporters,
-        })
+        };
+        match client_io {
+            Ok(client_io) => Ok(Threads { client_io, ..threads }),
+            Err(error) => {
+                threads.stop();
+                Err(error)
+            }
+        }
     }
 
     /// Creates the tasks of a standby. A member that has followed a failover and has no data yet
@@ -273,8 +284,10 @@ impl Disks {
         let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         // A standby that has lost its directory may have left this cluster in a failover.
         let reject_rejoin = options.extra_settings.standby();
+        let options = options::boot(config, options);
+        let tls = &security.peers;
         let loaded =
-            data_dir::load(&wal, &backend, config, reject_rejoin, &security.peers, start_mode)?;
+            data_dir::load(&wal, &backend, config, &options, reject_rejoin, tls, start_mode)?;
         let memory_lock =
             if config.memory_mlock { Some(MemoryLock::new(&loaded.storage)) } else { None };
         let reclaimer = threads::reclaim::start(clock)?;

@@ -4,6 +4,7 @@ mod leases;
 mod pending;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
@@ -52,6 +53,12 @@ pub(crate) struct PeerRequests {
     /// The members that responded as non-standbys, each with the time at which that connection was
     /// established.
     pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
+}
+
+impl fmt::Debug for PeerRequests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PeerRequests").finish_non_exhaustive()
+    }
 }
 
 impl PeerRequests {

@@ -1,11 +1,18 @@
 //! Exits the process after a disk failure or corruption.
 
-use tracing::error;
+use std::io::{self, Write as _};
+
+use tracing::{Level, error};
 
 /// Logs the cause and exits immediately: writes that are not durable must not be acknowledged, and
 /// a failed fsync must not be retried.
 pub(crate) fn fatal(context: &str, err: &dyn std::fmt::Display) -> ! {
     error!(level = "fatal", error = %err, "{context}");
+    if !tracing::enabled!(Level::ERROR) {
+        // An application may have no logger. The output of `eprintln!` would be captured in a test,
+        // and lost at the exit.
+        let _ = writeln!(io::stderr(), "the etcd member ends this process: {context}: {err}");
+    }
     std::process::exit(1);
 }
 

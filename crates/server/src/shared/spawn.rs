@@ -29,11 +29,26 @@ pub(crate) fn block_on<T>(requests: impl Future<Output = T>) -> io::Result<T> {
     Ok(build_runtime()?.block_on(requests))
 }
 
+/// Calls `run` where it may use runtimes of its own, which tokio forbids within another runtime.
+pub(crate) fn outside_runtime<T: Send>(
+    run: impl FnOnce() -> Result<T, LaunchError> + Send,
+) -> Result<T, LaunchError> {
+    if runtime::Handle::try_current().is_err() {
+        return run();
+    }
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().name("launch".to_owned()).spawn_scoped(scope, run);
+        let thread = thread
+            .map_err(|err| LaunchError::Resources(format!("cannot start thread launch: {err}")))?;
+        thread.join().unwrap_or_else(|payload| std::panic::resume_unwind(payload))
+    })
+}
+
 fn build_runtime() -> io::Result<Runtime> {
     runtime::Builder::new_current_thread().enable_all().build()
 }
 
 pub(crate) fn join(thread: JoinHandle<()>) {
-    // A panic terminates the process before the thread can be joined.
+    // The panic hook has reported a panic. That of the `etcd` binary also ends the process.
     let _ = thread.join();
 }

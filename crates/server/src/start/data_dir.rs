@@ -17,7 +17,6 @@ use tracing::{error, info, warn};
 use transport::Tls;
 
 use super::version_check;
-use crate::config::options;
 use crate::storage::defrag;
 use crate::{Config, LaunchError};
 
@@ -28,6 +27,7 @@ pub(crate) fn load<D: Disk>(
     disk: &D,
     backend_disk: &D,
     config: &Config,
+    options: &boot::Options,
     reject_rejoin: bool,
     tls: &Tls,
     start_mode: &Start,
@@ -52,7 +52,7 @@ pub(crate) fn load<D: Disk>(
     let is_new = !has_database && !wal::exists(disk, &files.wal_dir)?;
     let early_bootstrap = if is_new { Some(choose_bootstrap()?) } else { None };
     let (mut opened, inspection, wal_lock) = lock::wait(&db_path, || {
-        let opened = open_database(&files, backend_disk, config)?;
+        let opened = Opened::open(&files, backend_disk, options).map_err(to_launch_error)?;
         let wal_lock = wal::lock(disk, &files.wal_dir)?;
         check_database(&opened, &db_path, started_at)?;
         let inspection = opened.inspect().map_err(to_launch_error)?;
@@ -87,19 +87,6 @@ pub(crate) fn load<D: Disk>(
         "starting local member"
     );
     Ok(loaded)
-}
-
-fn open_database<D: Disk>(
-    files: &Files<D>,
-    disk: &D,
-    config: &Config,
-) -> Result<Opened<D>, LaunchError> {
-    let options = boot::Options {
-        backend: options::backend(config),
-        log: wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() },
-        max_learners: config.max_learners,
-    };
-    Opened::open(files, disk, &options).map_err(|err| launch_error(err, &files.database_path()))
 }
 
 fn check_database<D: Disk>(

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::task::Poll;
 use std::time::Duration;
@@ -62,13 +62,25 @@ pub(crate) struct ConsensusHandle {
     /// Closed when the task has ended. The lock is never taken: it only lets threads share a
     /// [`crate::Member`].
     task_exit: Mutex<mpsc::Receiver<()>>,
+    awaits_transfer: Arc<AtomicBool>,
 }
 
 impl ConsensusHandle {
+    /// Makes a member without a leader campaign now, unless other events are queued. The request
+    /// is a tick, since ordinary ticks do not pass through the queue.
+    pub(crate) fn skip_election_timeout(&self) {
+        let _ = self.events.try_send(Event::Tick);
+    }
+
+    /// Makes [`Self::stop`] return without waiting for another member to take over.
+    pub(crate) fn skip_leader_transfer(&self) {
+        self.awaits_transfer.store(false, Ordering::Relaxed);
+    }
+
     /// Transfers leadership, if another member can lead, which may take one election timeout.
     /// Returns when consensus has ended.
     pub(crate) fn stop(self) {
-        let Self { runtime, events, task_exit } = self;
+        let Self { runtime, events, task_exit, .. } = self;
         // The caller may be a task of another runtime, in which a blocking send on a tokio channel
         // panics.
         runtime.spawn(async move { drop(events.send(Event::Stop).await) });
@@ -88,6 +100,7 @@ pub(crate) fn start(
     monitor: Option<Sender<MonitorInput>>,
 ) -> Result<ConsensusHandle, LaunchError> {
     let heal_record = shared.self_heal.clone().map(|record| (record, replica.term_start()));
+    let awaits_transfer = Arc::new(AtomicBool::new(true));
     let consensus = Consensus {
         replica,
         clock: shared.clock,
@@ -113,6 +126,7 @@ pub(crate) fn start(
         },
         election_ticks: shared.config.election_ticks() as u32,
         should_advance_ticks: shared.config.initial_election_tick_advance,
+        awaits_transfer: Arc::clone(&awaits_transfer),
         state: Arc::clone(&shared.state),
         metrics: Arc::clone(&shared.metrics),
     };
@@ -126,6 +140,7 @@ pub(crate) fn start(
         runtime,
         events: shared.consensus.clone(),
         task_exit: Mutex::new(task_exit),
+        awaits_transfer,
     })
 }
 
@@ -156,6 +171,8 @@ struct Consensus<C> {
     election_ticks: u32,
     /// Whether to fast-forward the initial election ticks once peers are connected.
     should_advance_ticks: bool,
+    /// Whether a leader that stops waits for its successor.
+    awaits_transfer: Arc<AtomicBool>,
     state: Arc<State>,
     metrics: Arc<Metrics>,
 }
@@ -177,9 +194,13 @@ impl<C: Clock> Consensus<C> {
             self.set_timer(next_tick);
             self.receive(&mut batch).await;
             let had_events = !batch.is_empty();
+            // Only before the first event is the published leader certain to be current.
+            if matches!(batch.front(), Some(Event::Tick)) && !self.state.has_leader() {
+                self.skip_election_timeout(&mut effects);
+            }
             for event in batch.drain(..) {
                 if matches!(event, Event::Stop) {
-                    stop_at = Some(self.clock.monotonic() + self.tick * self.election_ticks);
+                    stop_at = Some(self.stop_deadline());
                 }
                 if matches!(event, Event::Lease { token, .. } if Token(token).reactor() == PEER_REACTOR)
                 {
@@ -290,6 +311,21 @@ impl<C: Clock> Consensus<C> {
         for _ in 0..ticks {
             self.replica.handle(Event::Tick, effects);
         }
+    }
+
+    /// Adds ticks to a queued one, so that the randomised election timeout expires once. It is less
+    /// than twice the configured one. A leader must not get them, or it would miss its quorum.
+    #[cold]
+    fn skip_election_timeout(&mut self, effects: &mut Vec<Effect>) {
+        for _ in 2..2 * self.election_ticks {
+            self.replica.handle(Event::Tick, effects);
+        }
+    }
+
+    /// Until when a leader that stops now waits for its successor.
+    fn stop_deadline(&self) -> Duration {
+        let awaits_transfer = self.awaits_transfer.load(Ordering::Relaxed);
+        self.clock.monotonic() + self.tick * if awaits_transfer { self.election_ticks } else { 0 }
     }
 
     /// Promotes a learner that has caught up, in the same way as on a client's request.
