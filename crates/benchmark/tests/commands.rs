@@ -1,41 +1,32 @@
 //! Runs each command as a process, against a member in the test's process.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use server::{Config, Member, Url};
+use server::TestCluster;
 use testkit::process::{self, Output};
-use testkit::{PATIENCE, must};
+use testkit::{PATIENCE, Scratch, must};
 
-/// A running member, and its directory, which is removed at the end.
+/// A running member, and the directory of the commands.
 struct Bench {
-    dir: PathBuf,
-    member: Option<Member>,
+    dir: Scratch,
+    cluster: TestCluster,
 }
 
 impl Bench {
     fn new(name: &str) -> Self {
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("benchmark-{name}"));
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).expect("a folder");
-        let ephemeral_urls = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
-        let config = Config {
-            data_dir: dir.join("data"),
-            listen_client_urls: ephemeral_urls(),
-            listen_peer_urls: ephemeral_urls(),
-            ..Config::default()
-        };
-        let member = Some(Member::start(&config).expect("a member"));
-        Self { dir, member }
+        Self { dir: Scratch::new(name), cluster: TestCluster::start(1).expect("a member") }
     }
 
     fn run(&self, line: &str) -> Output {
-        let member = self.member.as_ref().expect("it runs");
-        let endpoint = member.client_addresses()[0].clone();
+        let endpoint = self.cluster.config(0).listen_client_urls[0].address();
         let mut command = Command::new(env!("CARGO_BIN_EXE_benchmark"));
-        command.args(line.split_whitespace()).args(["--endpoints", &endpoint]);
-        must(process::run(command.current_dir(&self.dir).env_remove("ARTIFACTS"), b"", PATIENCE))
+        command.args(line.split_whitespace()).args(["--endpoints", endpoint]);
+        must(process::run(
+            command.current_dir(self.dir.path()).env_remove("ARTIFACTS"),
+            b"",
+            PATIENCE,
+        ))
     }
 
     fn success(&self, line: &str) -> String {
@@ -47,17 +38,6 @@ impl Bench {
         assert_eq!(output.code, 1, "{line}");
         assert!(output.stdout.is_empty(), "{line}");
         String::from_utf8(output.stderr).expect("text")
-    }
-}
-
-impl Drop for Bench {
-    fn drop(&mut self) {
-        if let Some(member) = self.member.take() {
-            member.stop();
-        }
-        if !std::thread::panicking() {
-            let _ = fs::remove_dir_all(&self.dir);
-        }
     }
 }
 

@@ -119,38 +119,29 @@ fn leasing_passes_on_that_a_session_is_rejected() {
     });
 }
 
-/// Gives a member a port for its peers, and adds it to its initial cluster.
-fn listen_for_peers(config: &mut Config, port: &Port) {
-    let url = format!("http://{}", port.address());
-    config.listen_peer_urls = vec![Url::parse(&url).expect("a URL")];
-    config.advertise_peer_urls.clone_from(&config.listen_peer_urls);
-    config.initial_cluster = format!("{}={url}", config.name);
-}
-
 async fn start_learner(setup: &Setup, port: &Port) -> Result<Member> {
-    let mut config = Config {
+    let url = format!("http://{}", port.address());
+    let members = setup.direct_client.member_add_as_learner([url.clone()]).await?.members;
+    let voter = members.iter().find(|member| !member.is_learner).ok_or("a voter")?;
+    let config = Config {
         name: "learner".into(),
         data_dir: setup.dir.join("learner"),
-        listen_client_urls: vec![Url::parse("http://127.0.0.1:0").expect("a URL")],
+        listen_client_urls: vec![Url::parse("http://127.0.0.1:0")?],
+        listen_peer_urls: vec![Url::parse(&url)?],
+        advertise_peer_urls: vec![Url::parse(&url)?],
+        initial_cluster: format!("learner={url},{}={}", voter.name, voter.peer_urls[0]),
         initial_cluster_existing: true,
         unsafe_no_fsync: true,
         front_door_threads: 1,
         ..Config::default()
     };
-    listen_for_peers(&mut config, port);
-    let url = config.advertise_peer_urls[0].to_string();
-    let members = setup.direct_client.member_add_as_learner([url]).await?.members;
-    let voter = members.iter().find(|member| !member.is_learner).ok_or("a voter")?;
-    config.initial_cluster += &format!(",{}={}", voter.name, voter.peer_urls[0]);
     Ok(spawn_blocking(move || Member::start(&config).expect("a learner")).await?)
 }
 
 #[test]
 fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
-    let voter_port = Port::reserve();
     let learner_port = Port::reserve();
-    let with_peers = |config: &mut Config| listen_for_peers(config, &voter_port);
-    run_with(with_peers, async |setup| {
+    run(async |setup| {
         let running = start_learner(setup, &learner_port).await?;
         let member = running.client_addresses()[0].clone();
         let learner =

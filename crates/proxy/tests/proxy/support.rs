@@ -1,8 +1,7 @@
 //! A member, proxies in front of it, and links between them that can be cut.
 
 use std::error::Error;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -12,7 +11,7 @@ use bytes::Bytes;
 use client::relay::{Relay, Stream};
 use client::{Client, Config};
 use prost::Message as _;
-use server::{Member, Url};
+use server::TestCluster;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -36,32 +35,17 @@ pub(crate) fn run(test: impl AsyncFnOnce(&Setup) -> Result) {
 }
 
 pub(crate) fn run_with(
-    change: impl FnOnce(&mut server::Config),
+    change: impl FnMut(&mut server::Config),
     test: impl AsyncFnOnce(&Setup) -> Result,
 ) {
-    static COUNT: AtomicUsize = AtomicUsize::new(0);
-    let name = format!("proxy-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let any_port = vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
-    let mut config = server::Config {
-        data_dir: dir.clone(),
-        listen_peer_urls: any_port.clone(),
-        listen_client_urls: any_port,
-        unsafe_no_fsync: true,
-        front_door_threads: 1,
-        bcrypt_cost: 4,
-        ..server::Config::default()
-    };
-    change(&mut config);
-    let running = Member::start(&config).expect("a member");
-    let member = running.client_addresses()[0].clone();
+    let cluster = TestCluster::start_with(1, change).expect("a member");
+    let member = cluster.member(0).expect("it runs").client_addresses()[0].clone();
+    let dir = cluster.config(0).data_dir();
     tokio::runtime::LocalRuntime::new().expect("a runtime").block_on(async {
         let setup = Setup { direct_client: connect(&member).await, member, dir };
         let result = tokio::time::timeout(TEST_TIMEOUT, Box::pin(test(&setup))).await;
         result.expect("the test ends").expect("no call fails");
     });
-    running.stop();
-    std::fs::remove_dir_all(config.data_dir).expect("removed");
 }
 
 /// Starts `grpc-proxy` or `gateway` on a free port, and returns its address.
