@@ -129,6 +129,9 @@ impl MemoryStorage {
     /// Creates a snapshot at `index`, which must be in the log. `conf_state` is the last result of
     /// `apply_conf_change`, or `None` if the configuration has not changed since the last snapshot.
     /// The error is `SnapOutOfDate` unless `index` is after the current snapshot's.
+    ///
+    /// # Panics
+    /// If `index` is after the last entry.
     pub fn create_snapshot(
         &mut self,
         index: u64,
@@ -151,6 +154,9 @@ impl MemoryStorage {
 
     /// Discards the entries up to and including `index`, which must be applied. The error is
     /// `Compacted` if they are already gone.
+    ///
+    /// # Panics
+    /// If `index` is after the last entry.
     pub fn compact(&mut self, index: u64) -> Result<(), StorageError> {
         if index <= self.dummy_entry.index {
             return Err(StorageError::Compacted);
