@@ -17,6 +17,8 @@ use workload::PATIENCE;
 use crate::Side;
 use crate::rounds::Result;
 
+/// The members of a Kubernetes cluster's store.
+pub(crate) const MEMBERS: usize = 3;
 /// The largest quota that etcd recommends, and the interval of progress notifications that kubeadm
 /// sets.
 const FLAGS: [&str; 2] =
@@ -157,6 +159,12 @@ impl MeasuredCluster {
             }
         }
         Err("no member is the leader".into())
+    }
+
+    /// The indices of all members, beginning with the leader.
+    pub(crate) async fn leader_first(&self) -> Result<Vec<usize>> {
+        let leader = self.leader().await?;
+        Ok((0..self.len()).map(|offset| (leader + offset) % self.len()).collect())
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {

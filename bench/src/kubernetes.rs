@@ -14,12 +14,12 @@ use std::time::Duration;
 use client::Client;
 use harness::Outcome;
 use harness::usage::cpu_seconds;
-use workload::{API_SERVERS, Action, COMPACTION_KEY, ControlPlane, PERIODS, schedule};
+use workload::{Action, COMPACTION_KEY, ControlPlane, Model, PERIODS, schedule};
 
 use self::floor::Floor;
 use self::tail::Tail;
 pub(crate) use self::tail::TooSlow;
-use crate::cluster::MeasuredCluster;
+use crate::cluster::{MEMBERS, MeasuredCluster};
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::{Measurement, Result, Setup, measurement};
@@ -114,7 +114,7 @@ pub(crate) async fn clear(client: &Client) -> Result {
 /// Runs the load once, on a new cluster. It ends with [`TooSlow`] as soon as its p99 of writes must
 /// exceed `p99_max`.
 pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64, p99_max: Duration) -> Result<Run> {
-    let cluster = MeasuredCluster::secured(side, &setup.work, API_SERVERS, &[])?;
+    let cluster = MeasuredCluster::secured(side, &setup.work, MEMBERS, &[])?;
     drive_within(setup, &cluster, nodes, &format!("{nodes} nodes"), p99_max)
 }
 
@@ -136,13 +136,14 @@ fn drive_within(
     title: &str,
     p99_max: Duration,
 ) -> Result<Run> {
-    let requests = schedule(nodes, setup.duration, SEED);
+    let model = Model::small(nodes);
+    let requests = schedule(model, setup.duration, SEED);
     let planned = requests.iter().filter(|(_, (_, action))| matches!(action, Action::Write(..)));
     let tail = Rc::new(Tail::new(planned.count(), p99_max));
     block_on(async {
-        eprintln!("bench:   storing the objects, and starting {API_SERVERS} API servers");
+        eprintln!("bench:   storing the objects, and starting {} API servers", model.api_servers());
         let connect = async |server| cluster.connect(server % cluster.len()).await;
-        let plane = ControlPlane::start(connect, setup.kubernetes, nodes, setup.duration / PERIODS);
+        let plane = ControlPlane::start(connect, setup.kubernetes, model, setup.duration / PERIODS);
         let plane = Rc::new(plane.await?);
         settle();
         let written_before = device::written_bytes(&setup.work)?;
@@ -239,6 +240,7 @@ mod tests {
             kubernetes: workload::Release::default(),
             large_bytes: 0,
             leases: 0,
+            endpoints: Vec::new(),
         };
         let mut times = [4.0, 1.0, 8.0, 2.0, 12.0, 3.0].into_iter();
         let measure = |_: &Side| {

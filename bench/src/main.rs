@@ -6,13 +6,14 @@
 //! many keys, and the times of a first start and of a restart after SIGKILL. `tls` adds mTLS and
 //! RBAC, and `proxy` compares the gRPC proxies. The [`SCENARIOS`] have clients of their own: the
 //! load of a Kubernetes cluster, long lists, noisy neighbours, failing leaders, overload, a large
-//! database, many leases and high-latency links.
+//! database, many leases, high-latency links, each thread's load and a member's resource usage.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod activity;
 mod chart;
 mod cluster;
+mod counters;
 mod device;
 mod failures;
 mod filled;
@@ -30,9 +31,11 @@ mod pages;
 mod proxy;
 mod rounds;
 mod scale;
+mod sizing;
 mod stalls;
 mod steady;
 mod table;
+mod threads;
 mod tls;
 mod upkeep;
 
@@ -72,6 +75,11 @@ with --only overload or large, which run only our server and take --seconds, too
   --rounds N     how often large runs its load without a snapshot and with one (3)
 with --only leases, which takes --rounds (1) and --seconds (300), too:
   --leases N   the number of leases (100000)
+with --only threads or sizing, which run only our server and take --kubernetes, too:
+  --nodes N    the size of the Kubernetes cluster (100000, 500)
+  --gigabytes N  store at most so much, without changing the rates (0.3, all)
+with --only sizing, which takes --rounds (1) and --seconds (125), too:
+  --endpoints URL,...  use this empty cluster, with $ETCDCTL_CACERT, $ETCDCTL_CERT and $ETCDCTL_KEY
 --only links takes --rounds (3), and --seconds (15) for each load";
 const NEEDS_PGO: &str =
     "the benchmark pgo needs --pgo PATH, a server from `cargo xtask dist --pgo`";
@@ -87,7 +95,7 @@ const LONG_RUNS: [(&str, LongRun); 3] =
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 11] = [
+const SCENARIOS: [(&str, Scenario); 13] = [
     ("kubernetes", kubernetes::run),
     ("pgo", kubernetes::run),
     ("stalls", stalls::run),
@@ -99,6 +107,8 @@ const SCENARIOS: [(&str, Scenario); 11] = [
     ("large", large::run),
     ("leases", leases::run),
     ("links", links::run),
+    ("threads", threads::run),
+    ("sizing", sizing::run),
 ];
 
 #[derive(Default)]
@@ -114,13 +124,15 @@ struct Options {
     leases: Option<u64>,
     markdown: Option<PathBuf>,
     only: Vec<String>,
+    endpoints: Vec<String>,
     quick: bool,
     update_manual: bool,
 }
 
 impl Options {
     fn rounds(&self, name: &str) -> usize {
-        self.rounds.unwrap_or(if self.quick || name == "leases" { 1 } else { 3 }) as usize
+        self.rounds.unwrap_or(if self.quick || matches!(name, "leases" | "sizing") { 1 } else { 3 })
+            as usize
     }
 
     fn is_selected(&self, name: &str) -> bool {
@@ -295,7 +307,8 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 fn measure(options: &Options, outcome: &mut Outcome) -> Result<Results, String> {
     let is_scenario = |name: &String| SCENARIOS.iter().any(|(other, _)| other == name);
     let needs_tools = options.only.is_empty() || !options.only.iter().all(is_scenario);
-    let tools = match needs_tools || options.etcd.is_none() {
+    let needs_etcd = options.only.iter().any(|name| !matches!(&**name, "threads" | "sizing"));
+    let tools = match needs_tools || (needs_etcd && options.etcd.is_none()) {
         true => tools::prepare(&mut outcome.skipped)?,
         false => tools::folders()?,
     };
@@ -345,19 +358,40 @@ fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> 
     let _ = fs::remove_dir_all(&work);
     let quick = options.quick;
     let rounds = options.rounds(name);
-    let nodes = options.nodes.unwrap_or(if quick { 200 } else { 3000 });
+    let nodes = options.nodes.unwrap_or(match name {
+        "threads" => 100_000,
+        _ if quick => 200,
+        "sizing" => 500,
+        _ => 3000,
+    });
     let seconds = match name {
         "overload" | "leases" => 300,
         "links" => 15,
+        "sizing" => 125,
         _ => 45,
     };
     let duration = Duration::from_secs(options.seconds.unwrap_or(if quick { 6 } else { seconds }));
-    let large_bytes = options
-        .gigabytes
-        .map_or(if quick { 1e8 } else { 3e10 } as u64, |gigabytes| gigabytes * 1_000_000_000);
+    let bytes = match name {
+        "threads" => 3e8,
+        _ if quick => 1e8,
+        _ => 3e10,
+    };
+    let large_bytes = options.gigabytes.map_or(bytes as u64, |gigabytes| gigabytes * 1_000_000_000);
     let leases = options.leases.unwrap_or(if quick { 2000 } else { 100_000 });
     let kubernetes = options.kubernetes;
-    Ok(Setup { sides, work, quick, rounds, nodes, duration, kubernetes, large_bytes, leases })
+    let endpoints = options.endpoints.clone();
+    Ok(Setup {
+        sides,
+        work,
+        quick,
+        rounds,
+        nodes,
+        duration,
+        kubernetes,
+        large_bytes,
+        leases,
+        endpoints,
+    })
 }
 
 /// Compares the complete servers.
@@ -406,12 +440,18 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("gigabytes") => {
                 options.gigabytes = Some(number(&mut args, "gigabytes", 1..=1000)?)
             }
+            Long("endpoints") => {
+                options.endpoints = args.value()?.string()?.split(',').map(str::to_owned).collect();
+            }
             Long("markdown") => options.markdown = Some(args.value()?.into()),
             Long("only") => {
                 options.only = names(&args.value()?.string()?)?;
             }
             _ => return Err(arg.unexpected()),
         }
+    }
+    if !options.endpoints.is_empty() && options.only != ["sizing"] {
+        return Err("--endpoints needs --only sizing".into());
     }
     Ok(options)
 }

@@ -26,10 +26,12 @@ pub(crate) struct Setup {
     pub(crate) nodes: u64,
     pub(crate) duration: Duration,
     pub(crate) kubernetes: Release,
-    /// The size of the large database.
+    /// The size of the large database, or the most that a full Kubernetes model stores.
     pub(crate) large_bytes: u64,
     /// The number of leases that are kept alive.
     pub(crate) leases: u64,
+    /// The client URLs of a cluster that `sizing` uses instead of starting one.
+    pub(crate) endpoints: Vec<String>,
 }
 
 impl Setup {

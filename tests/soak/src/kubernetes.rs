@@ -10,7 +10,7 @@ use client::{Client, Config};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::sleep_until;
-use workload::{Action, ControlPlane, Release, schedule_round};
+use workload::{Action, ControlPlane, Model, Release, schedule_round};
 
 use crate::Result;
 use crate::members::runtime;
@@ -36,7 +36,12 @@ impl Kubernetes {
         let run = move || {
             let connect = async |number: usize| Ok(Client::connect(members[number].clone()).await?);
             LocalSet::new().block_on(&runtime()?, async {
-                let plane = ControlPlane::start(connect, Release::default(), NODES, EVENT_PERIOD);
+                let plane = ControlPlane::start(
+                    connect,
+                    Release::default(),
+                    Model::small(NODES),
+                    EVENT_PERIOD,
+                );
                 let plane = Rc::new(plane.await?);
                 ready.send(())?;
                 send_rounds(plane, seed, &owner).await
@@ -73,7 +78,8 @@ async fn send_rounds(
     for round in (0..).take_while(|_| !owner.is_closed()) {
         let started_at = Instant::now();
         let mut calls = JoinSet::new();
-        for (time, request @ (_, action)) in schedule_round(NODES, ROUND, seed, round) {
+        for (time, request @ (_, action)) in schedule_round(Model::small(NODES), ROUND, seed, round)
+        {
             // Compaction is left to the members, so that it shows if they neglect it.
             if action != Action::Compact && !owner.is_closed() {
                 sleep_until((started_at + time).into()).await;

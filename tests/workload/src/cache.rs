@@ -27,6 +27,7 @@ const IDLE_ROUNDS_MAX: u32 = 5;
 
 pub(crate) struct Cache {
     resource: Resource,
+    value_bytes: usize,
     has_previous_values: bool,
     values: Rc<Values>,
     /// The revision up to which the watch is complete.
@@ -55,6 +56,7 @@ impl Cache {
         client: &Client,
         release: Release,
         resource: Resource,
+        value_bytes: usize,
         count: Option<u64>,
         values: Rc<Values>,
     ) -> Result<Rc<Self>> {
@@ -79,6 +81,7 @@ impl Cache {
         let watcher = watch.await?;
         let cache = Rc::new(Self {
             resource,
+            value_bytes,
             has_previous_values,
             values,
             revision: watch::Sender::new(revision),
@@ -118,7 +121,7 @@ impl Cache {
 
     /// Checks an event, and changes its object.
     fn apply(&self, event: &Event, time: Instant) -> Result<Entry> {
-        let stamp_of = |kv: &KeyValue| self.values.stamp_of(&kv.value, self.resource.value_bytes());
+        let stamp_of = |kv: &KeyValue| self.values.stamp_of(&kv.value, self.value_bytes);
         let new = event.kv.as_ref().ok_or("an event has no key")?;
         let is_put = event.r#type() == EventType::Put;
         let stamp = if is_put { Some(stamp_of(new).ok_or("a value is damaged")?) } else { None };

@@ -13,8 +13,9 @@ use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::cache::Cache;
+use crate::model::Model;
 use crate::resource::{Object, Resource};
-use crate::schedule::{API_SERVERS, Action, Change, Request};
+use crate::schedule::{Action, Change, Request};
 use crate::values::Values;
 use crate::write_log::{Entry, WriteLog};
 use crate::{PATIENCE, Release, Result, list};
@@ -24,6 +25,12 @@ const SEED: u64 = 1;
 const EVENTS_PER_LEASE: u32 = 1000;
 /// The number of puts that are in flight at once while the first objects are stored.
 const PUTS_IN_FLIGHT: usize = 64;
+/// A full model stores its objects in transactions, which end at either of these limits.
+const TXN_PUTS: usize = 128;
+const TXN_BYTES: usize = 128 << 10;
+/// In a real cluster: the TTL of events, and the keys in a page of a cache check.
+const EVENT_TTL: i64 = 3660;
+const CHECK_PAGE_KEYS: i64 = 10_000;
 
 /// The result of a request: its latency, and its error if it failed.
 #[derive(Debug)]
@@ -70,6 +77,7 @@ struct Compactions {
 
 #[expect(missing_debug_implementations, reason = "it holds every object and write")]
 pub struct ControlPlane {
+    model: Model,
     servers: Vec<ApiServer>,
     values: Rc<Values>,
     period: Duration,
@@ -88,7 +96,7 @@ impl ApiServer {
     async fn start(
         connect: impl AsyncFn() -> Result<Client>,
         release: Release,
-        nodes: u64,
+        model: Model,
         values: &Rc<Values>,
     ) -> Result<Self> {
         let mut clients = BTreeMap::new();
@@ -96,9 +104,11 @@ impl ApiServer {
         for resource in Resource::all() {
             let client = connect().await?;
             if resource.is_cached() {
-                let count = Some(resource.stored(nodes));
-                let cache = Cache::start(&client, release, resource, count, Rc::clone(values));
-                caches.insert(resource, timeout(PATIENCE, cache).await??);
+                let count = Some(model.stored(resource));
+                let bytes = model.value_bytes(resource);
+                let cache =
+                    Cache::start(&client, release, resource, bytes, count, Rc::clone(values));
+                caches.insert(resource, timeout(model.list_patience(resource), cache).await??);
             }
             clients.insert(resource, client);
         }
@@ -109,12 +119,13 @@ impl ApiServer {
     }
 
     /// Lists and watches again where a watch has ended.
-    async fn restart_caches(&mut self, values: &Rc<Values>) -> Result {
+    async fn restart_caches(&mut self, model: Model, values: &Rc<Values>) -> Result {
         for (resource, cache) in &mut self.caches {
             if cache.has_ended() {
                 let client = &self.clients[resource];
+                let bytes = model.value_bytes(*resource);
                 let restarted =
-                    Cache::start(client, self.release, *resource, None, Rc::clone(values));
+                    Cache::start(client, self.release, *resource, bytes, None, Rc::clone(values));
                 *cache = timeout(PATIENCE, restarted).await??;
             }
         }
@@ -151,10 +162,11 @@ impl ControlPlane {
     pub async fn start(
         connect: impl AsyncFn(usize) -> Result<Client>,
         release: Release,
-        nodes: u64,
+        model: Model,
         period: Duration,
     ) -> Result<Self> {
         let mut plane = Self {
+            model,
             servers: Vec::new(),
             values: Rc::new(Values::new(SEED)),
             period,
@@ -166,33 +178,87 @@ impl ControlPlane {
             expiring: Cell::default(),
             first_violation: RefCell::default(),
         };
-        plane.store(&connect(0).await?, nodes).await?;
-        for number in 0..API_SERVERS {
+        let client = connect(0).await?;
+        if model.is_full {
+            plane.store_in_transactions(&client).await?;
+        } else {
+            plane.store(&client).await?;
+        }
+        drop(client);
+        for number in 0..model.api_servers() {
             let connect = async || connect(number).await;
-            let server = ApiServer::start(connect, release, nodes, &plane.values).await?;
+            let server = ApiServer::start(connect, release, model, &plane.values).await?;
             plane.servers.push(server);
         }
         Ok(plane)
     }
 
-    /// Puts the objects one by one and in a mixed order. Large transactions would be faster, but
-    /// etcd keeps its last entries in memory, which would distort that row.
-    async fn store(&self, client: &Client, nodes: u64) -> Result {
+    /// The first objects, in a mixed order.
+    fn first_objects(&self) -> Vec<Object> {
         let stored = |resource: Resource| {
-            (0..resource.stored(nodes)).map(move |number| resource.object(number))
+            (0..self.model.stored(resource)).map(move |number| resource.object(number))
         };
         let mut objects: Vec<_> = Resource::all().flat_map(stored).collect();
         fastrand::Rng::with_seed(SEED).shuffle(&mut objects);
+        objects
+    }
+
+    /// Puts the objects one by one. Large transactions would be faster, but etcd keeps its last
+    /// entries in memory, which would distort that row.
+    async fn store(&self, client: &Client) -> Result {
         let mut running = JoinSet::<Result>::new();
-        for object in objects {
+        for object in self.first_objects() {
             if running.len() == PUTS_IN_FLIGHT {
                 running.join_next().await.transpose()?.transpose()?;
             }
-            let value = self.values.make(self.new_stamp(), object.resource.value_bytes());
+            let value = self.values.make(self.new_stamp(), self.model.value_bytes(object.resource));
             let put = client.put(object.key(), value);
             let state = self.object_state(object);
             running.spawn_local(async move {
                 state.revision.set(put.await?.header.unwrap_or_default().revision);
+                Ok(())
+            });
+        }
+        running.join_all().await.into_iter().collect()
+    }
+
+    /// Stores the objects of a full model. Its events have leases, which outlast a run.
+    async fn store_in_transactions(&self, client: &Client) -> Result {
+        let events_per_lease = u64::from(EVENTS_PER_LEASE);
+        let mut leases = Vec::new();
+        for _ in 0..self.model.stored(Resource::Events).div_ceil(events_per_lease) {
+            leases.push(client.lease_grant(EVENT_TTL).await?.id);
+        }
+        let mut objects = self.first_objects().into_iter().peekable();
+        let mut running = JoinSet::<Result>::new();
+        while objects.peek().is_some() {
+            if running.len() == PUTS_IN_FLIGHT {
+                running.join_next().await.transpose()?.transpose()?;
+            }
+            let mut txn = client.txn();
+            let mut states = Vec::new();
+            let mut bytes = 0;
+            for object in objects.by_ref().take(TXN_PUTS) {
+                let value =
+                    self.values.make(self.new_stamp(), self.model.value_bytes(object.resource));
+                bytes += value.len();
+                let mut put = Put::new(object.key(), value);
+                // No request names a stored event, so it needs no state.
+                if object.resource == Resource::Events {
+                    put = put.lease(leases[(object.number / events_per_lease) as usize]);
+                } else {
+                    states.push(self.object_state(object));
+                }
+                txn = txn.then(put);
+                if bytes >= TXN_BYTES {
+                    break;
+                }
+            }
+            running.spawn_local(async move {
+                let revision = txn.await?.header.unwrap_or_default().revision;
+                for state in states {
+                    state.revision.set(revision);
+                }
                 Ok(())
             });
         }
@@ -214,7 +280,11 @@ impl ControlPlane {
 
     pub async fn perform(self: Rc<Self>, due: Instant, (server, action): Request) -> Answer {
         let execution = Box::pin(self.execute(&self.servers[server], action, due));
-        let result = timeout_at((due + PATIENCE).into(), execution).await;
+        let patience = match action {
+            Action::PagedList(resource) => self.model.list_patience(resource),
+            _ => PATIENCE,
+        };
+        let result = timeout_at((due + patience).into(), execution).await;
         let error = result.unwrap_or_else(|elapsed| Err(elapsed.into())).err();
         let took = if error.is_some() { PATIENCE } else { due.elapsed() };
         let write_took = matches!(action, Action::Write(..)).then_some(took);
@@ -242,7 +312,8 @@ impl ControlPlane {
             }
             Action::PagedList(resource) => {
                 let check = |kv: &KeyValue| self.check_value(resource, kv);
-                list::in_pages(&server.clients[&resource], &resource.prefix(), check).await
+                let keys = if self.model.is_full { CHECK_PAGE_KEYS } else { list::PAGE_KEYS };
+                list::in_pages_of(keys, &server.clients[&resource], &resource.prefix(), check).await
             }
             Action::CountEvents => {
                 let events = server.clients[&Resource::Events].get(Resource::Events.prefix());
@@ -275,7 +346,8 @@ impl ControlPlane {
             let expected = if is_outdated { 1 } else { state.revision.get() };
             let unchanged = Compare::mod_revision(key.as_str(), Comparison::Equal, expected);
             let mut txn = client.txn().when(unchanged);
-            txn = match stamp.map(|stamp| self.values.make(stamp, resource.value_bytes())) {
+            txn = match stamp.map(|stamp| self.values.make(stamp, self.model.value_bytes(resource)))
+            {
                 Some(value) => txn.then(Put::new(key.as_str(), value).lease(lease)),
                 None => txn.then(Delete::new(key.as_str())),
             };
@@ -317,7 +389,7 @@ impl ControlPlane {
     /// Records a successful write to an object that had the revision `previous`.
     fn record(&self, object: Object, previous: i64, write: Entry) -> Result {
         if write.stamp.is_some() {
-            self.value_bytes.set(self.value_bytes.get() + object.resource.value_bytes());
+            self.value_bytes.set(self.value_bytes.get() + self.model.value_bytes(object.resource));
         } else if previous == 0 {
             // The object's creation has failed, so its deletion has changed nothing.
             return Ok(());
@@ -370,7 +442,9 @@ impl ControlPlane {
     }
 
     fn check_value(&self, resource: Resource, kv: &KeyValue) -> Result {
-        self.values.stamp_of(&kv.value, resource.value_bytes()).ok_or("a value is damaged")?;
+        self.values
+            .stamp_of(&kv.value, self.model.value_bytes(resource))
+            .ok_or("a value is damaged")?;
         Ok(())
     }
 
@@ -439,7 +513,7 @@ impl ControlPlane {
         for server in &mut self.servers {
             // Its member may be down. A watch that is not renewed in the next rounds either counts
             // as stuck.
-            let _ = server.restart_caches(&self.values).await;
+            let _ = server.restart_caches(self.model, &self.values).await;
         }
         Ok(())
     }

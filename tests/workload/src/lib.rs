@@ -1,12 +1,13 @@
 //! The load of a Kubernetes cluster, which `bench` and `soak` share.
 //!
-//! `resource` defines the stored objects, and `schedule` the requests and their timing.
-//! `control_plane` sends it as API servers do, `cache` is their watches, and `write_log` checks
-//! those against the writes.
+//! `resource` defines the stored objects, `model` their numbers and sizes, and `schedule` the
+//! requests and their timing. `control_plane` sends it as API servers do, `cache` is their watches,
+//! and `write_log` checks those against the writes.
 
 mod cache;
 mod control_plane;
 pub mod list;
+mod model;
 mod resource;
 mod schedule;
 mod values;
@@ -17,8 +18,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 pub use control_plane::{Answer, COMPACTION_KEY, ControlPlane};
+pub use model::Model;
 pub use resource::{Object, Resource};
-pub use schedule::{API_SERVERS, Action, Change, PERIODS, Request, schedule, schedule_round};
+pub use schedule::{Action, Change, PERIODS, Request, schedule, schedule_round};
 pub use values::Values;
 
 pub type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;

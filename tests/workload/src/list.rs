@@ -4,11 +4,20 @@ use client::{Client, KeyValue, prefix_end};
 
 use crate::Result;
 
-const PAGE_KEYS: i64 = 500;
+pub(crate) const PAGE_KEYS: i64 = 500;
 
 /// Calls `visit` for each key with this prefix. Later pages name the revision of the first. The
 /// keys must ascend, and each page must have the exact count of the keys that remain.
 pub async fn in_pages(
+    client: &Client,
+    prefix: &str,
+    visit: impl FnMut(&KeyValue) -> Result,
+) -> Result {
+    in_pages_of(PAGE_KEYS, client, prefix, visit).await
+}
+
+pub(crate) async fn in_pages_of(
+    page_keys: i64,
     client: &Client,
     prefix: &str,
     mut visit: impl FnMut(&KeyValue) -> Result,
@@ -19,13 +28,13 @@ pub async fn in_pages(
     let mut remaining = 0;
     loop {
         let get = client.get(from.as_slice()).range(end.to_vec());
-        let page = get.revision(revision).limit(PAGE_KEYS).await?;
+        let page = get.revision(revision).limit(page_keys).await?;
         if revision == 0 {
             revision = page.header.unwrap_or_default().revision;
             remaining = page.count;
         }
         let keys = page.kvs.len() as i64;
-        let expected = (remaining.min(PAGE_KEYS), remaining, remaining > PAGE_KEYS);
+        let expected = (remaining.min(page_keys), remaining, remaining > page_keys);
         let actual = (keys, page.count, page.more);
         if actual != expected {
             let what = "(keys, count, more)";

@@ -1,4 +1,4 @@
-//! What a Kubernetes cluster stores: its resources, and the keys and sizes of their objects.
+//! What a Kubernetes cluster stores: its resources, and the keys of their objects.
 
 /// The number of resources beside the four that have names here.
 pub(crate) const OTHERS: u64 = 60;
@@ -39,27 +39,6 @@ impl Resource {
             Self::Pods => "/registry/pods/".to_owned(),
             Self::Events => "/registry/events/".to_owned(),
             Self::Other(number) => format!("/registry/example.com/kind{number}/"),
-        }
-    }
-
-    pub(crate) fn value_bytes(self) -> usize {
-        match self {
-            Self::Leases => 500,
-            Self::Nodes => 20_000,
-            Self::Pods => 10_000,
-            Self::Events => 800,
-            Self::Other(_) => 2000,
-        }
-    }
-
-    /// The number of objects at the start. A real cluster has 10 to 30 pods for each node, 90 to
-    /// 180 events and 3 to 16 other objects. With fewer, a run is ready within seconds, and three
-    /// members fit on a small machine.
-    pub(crate) fn stored(self, nodes: u64) -> u64 {
-        match self {
-            Self::Leases | Self::Nodes | Self::Pods => nodes,
-            Self::Events => 3 * nodes,
-            Self::Other(_) => nodes.div_ceil(OTHERS),
         }
     }
 

@@ -3,19 +3,20 @@
 
 use std::time::Duration;
 
+use crate::model::Model;
 use crate::resource::{OTHERS, Object, Resource};
 
-pub const API_SERVERS: usize = 3;
 /// A run has this many periods. Each stands for five minutes of a real cluster, and has one burst
 /// and one compaction.
 pub const PERIODS: u32 = 4;
 
-/// For each node: the seconds between updates of its Lease object, status reports, pod
-/// replacements, and consistent lists.
+/// For each node: the seconds between updates of its Lease object, status reports, and
+/// consistent lists.
 const HEARTBEAT_SECONDS: f64 = 10.0;
 const STATUS_SECONDS: f64 = 300.0;
-const REPLACEMENT_SECONDS: f64 = 200.0;
 const LIST_SECONDS: f64 = 1000.0;
+/// The mean time between two checks of a cache in a real API server.
+const CHECK_SECONDS: f64 = 375.0;
 /// The writes that come with the replacement of a pod.
 const POD_WRITES: u64 = 8;
 const EVENTS: u64 = 5;
@@ -48,18 +49,20 @@ pub enum Action {
 pub type Request = (usize, Action);
 
 struct Planner {
+    model: Model,
     random: fastrand::Rng,
     seconds: f64,
     requests: Vec<(Duration, Request)>,
 }
 
 /// All requests of a run, in the order of their times.
-pub fn schedule(nodes: u64, duration: Duration, seed: u64) -> Vec<(Duration, Request)> {
+pub fn schedule(model: Model, duration: Duration, seed: u64) -> Vec<(Duration, Request)> {
     let random = fastrand::Rng::with_seed(seed);
-    let mut planner = Planner { random, seconds: duration.as_secs_f64(), requests: Vec::new() };
-    planner.heartbeats(nodes);
-    planner.replacements(nodes);
-    planner.lists_and_compactions(nodes);
+    let mut planner =
+        Planner { model, random, seconds: duration.as_secs_f64(), requests: Vec::new() };
+    planner.heartbeats();
+    planner.replacements();
+    planner.lists_and_compactions();
     planner.requests.sort_by_key(|(time, _)| *time);
     planner.requests
 }
@@ -68,18 +71,19 @@ pub fn schedule(nodes: u64, duration: Duration, seed: u64) -> Vec<(Duration, Req
 /// events of the one before. The names of pods come back after a while, so that failed deletions do
 /// not add up.
 pub fn schedule_round(
-    nodes: u64,
+    model: Model,
     duration: Duration,
     seed: u64,
     round: u64,
 ) -> Vec<(Duration, Request)> {
-    let per_round = (nodes as f64 / REPLACEMENT_SECONDS * duration.as_secs_f64()).ceil() as u64;
+    let per_round = (model.replaced_pods_per_second * duration.as_secs_f64()).ceil() as u64;
     let replaced = round * per_round;
-    let mut requests = schedule(nodes, duration, seed.wrapping_add(round));
+    let pod_names = 2 * model.stored(Resource::Pods);
+    let mut requests = schedule(model, duration, seed.wrapping_add(round));
     for (_, (_, action)) in &mut requests {
         let (Action::Write(object, _) | Action::Get(object)) = action else { continue };
         match object.resource {
-            Resource::Pods => object.number = (object.number + replaced) % (2 * nodes),
+            Resource::Pods => object.number = (object.number + replaced) % pod_names,
             Resource::Events => object.number += replaced * EVENTS,
             _ => {}
         }
@@ -88,12 +92,13 @@ pub fn schedule_round(
 }
 
 impl Planner {
-    fn heartbeats(&mut self, nodes: u64) {
+    fn heartbeats(&mut self) {
+        let model = self.model;
         for (resource, interval) in
             [(Resource::Leases, HEARTBEAT_SECONDS), (Resource::Nodes, STATUS_SECONDS)]
         {
-            for (number, time) in self.spread(nodes as f64 / interval) {
-                self.write(time, resource.object(number % nodes), Change::Update);
+            for (number, time) in self.spread(model.nodes as f64 / interval) {
+                self.write(time, resource.object(number % model.stored(resource)), Change::Update);
             }
         }
     }
@@ -101,12 +106,13 @@ impl Planner {
     /// Pods are numbered by age, and the oldest is replaced. Many are on their way at once, each
     /// with a second between its writes: creation, binding and three statuses; later the mark of
     /// deletion, a status and the deletion.
-    fn replacements(&mut self, nodes: u64) {
-        let rate = nodes as f64 / REPLACEMENT_SECONDS;
+    fn replacements(&mut self) {
+        let model = self.model;
+        let rate = model.replaced_pods_per_second;
         let per_second = rate.ceil() as u64;
         for (number, time) in self.spread(rate * POD_WRITES as f64) {
             let oldest = number / POD_WRITES;
-            let newest = oldest + Resource::Pods.stored(nodes);
+            let newest = oldest + model.stored(Resource::Pods);
             let (pod, change) = match number % POD_WRITES {
                 0 => (newest, Change::Create),
                 step @ 1..=4 => (newest - step * per_second, Change::Update),
@@ -116,27 +122,30 @@ impl Planner {
             self.write(self.in_bursts(time), Resource::Pods.object(pod), change);
         }
         for (number, time) in self.spread(rate * EVENTS as f64) {
-            let event = Resource::Events.object(Resource::Events.stored(nodes) + number);
+            let event = Resource::Events.object(model.stored(Resource::Events) + number);
             self.write(self.in_bursts(time), event, Change::Create);
         }
         for (_, time) in self.spread(rate * OTHER_WRITES as f64) {
             let resource = Resource::Other(self.random.u64(..OTHERS));
-            let object = resource.object(self.random.u64(..resource.stored(nodes)));
+            let object = resource.object(self.random.u64(..model.stored(resource)));
             self.write(self.in_bursts(time), object, Change::Update);
         }
     }
 
-    fn lists_and_compactions(&mut self, nodes: u64) {
+    fn lists_and_compactions(&mut self) {
+        let model = self.model;
         let cached: Vec<_> = Resource::all().filter(|resource| resource.is_cached()).collect();
-        for (_, time) in self.spread(nodes as f64 / LIST_SECONDS) {
+        for (_, time) in self.spread(model.nodes as f64 / LIST_SECONDS) {
             let resource = cached[self.random.usize(..cached.len())];
             self.add(time, Action::ConsistentList(resource));
         }
-        // Each API server checks its caches once, in its own part of the run.
-        let checks =
-            (0..API_SERVERS).flat_map(|server| cached.iter().map(move |kind| (server, *kind)));
-        let gap = self.seconds / (API_SERVERS * cached.len()) as f64;
-        for (number, (server, resource)) in checks.enumerate() {
+        // The API servers check their caches in turn: once in the run, or at the real interval.
+        let interval = if model.is_full { CHECK_SECONDS } else { self.seconds };
+        let servers = model.api_servers();
+        let checks = (0..servers).flat_map(|server| cached.iter().map(move |kind| (server, *kind)));
+        let gap = interval / (servers * cached.len()) as f64;
+        let count = (self.seconds / gap).round() as usize;
+        for (number, (server, resource)) in checks.cycle().take(count).enumerate() {
             let time = Duration::from_secs_f64(number as f64 * gap);
             self.requests.push((time, (server, Action::PagedList(resource))));
         }
@@ -183,7 +192,7 @@ impl Planner {
     }
 
     fn add(&mut self, time: f64, action: Action) {
-        let server = self.random.usize(..API_SERVERS);
+        let server = self.random.usize(..self.model.api_servers());
         self.requests.push((Duration::from_secs_f64(time), (server, action)));
     }
 }
@@ -197,17 +206,19 @@ mod tests {
     const DURATION: Duration = Duration::from_secs(45);
 
     fn writes(nodes: u64) -> impl Iterator<Item = (Duration, Object, Change)> {
-        schedule(nodes, DURATION, 1).into_iter().filter_map(|(time, (_, action))| match action {
-            Action::Write(object, change) => Some((time, object, change)),
-            _ => None,
+        schedule(Model::small(nodes), DURATION, 1).into_iter().filter_map(|(time, (_, action))| {
+            match action {
+                Action::Write(object, change) => Some((time, object, change)),
+                _ => None,
+            }
         })
     }
 
     #[test]
     fn the_seed_decides_and_the_times_ascend_within_the_run() {
-        let requests = schedule(100, DURATION, 1);
-        assert_eq!(requests, schedule(100, DURATION, 1));
-        assert_ne!(requests, schedule(100, DURATION, 2));
+        let requests = schedule(Model::small(100), DURATION, 1);
+        assert_eq!(requests, schedule(Model::small(100), DURATION, 1));
+        assert_ne!(requests, schedule(Model::small(100), DURATION, 2));
         assert!(requests.is_sorted_by_key(|(time, _)| *time));
         assert!(requests.iter().all(|(time, _)| *time <= DURATION));
     }
@@ -219,13 +230,29 @@ mod tests {
         let named = [Resource::Leases, Resource::Nodes, Resource::Pods, Resource::Events];
         assert_eq!(named.map(rate), [300, 10, 120, 75]);
         assert_eq!(all.len(), 550 * 45);
+        let bytes = |it: &(_, Object, _)| Model::small(3000).value_bytes(it.1.resource);
         let puts = all.iter().filter(|it| it.2 != Change::Delete);
-        assert_eq!(puts.map(|it| it.1.resource.value_bytes()).sum::<usize>(), 69_750_000);
+        assert_eq!(puts.map(bytes).sum::<usize>(), 69_750_000);
         let conflicts = all.iter().filter(|it| it.2 == Change::ConflictingUpdate).count();
         assert!((150..250).contains(&conflicts), "{conflicts}");
-        let requests = schedule(3000, DURATION, 1);
+        let requests = schedule(Model::small(3000), DURATION, 1);
         let gets = requests.iter().filter(|(_, (_, it))| matches!(it, Action::Get(_))).count();
         assert!((430..450).contains(&(gets / 45)), "{gets}");
+    }
+
+    #[test]
+    fn the_largest_cluster_writes_at_its_rate_however_little_it_stores() {
+        let full = Model::full(100_000);
+        for model in [full, full.storing_at_most(300_000_000)] {
+            let mut sizes = Vec::new();
+            for (_, (_, action)) in schedule(model, Duration::from_secs(3), 1) {
+                let Action::Write(object, change) = action else { continue };
+                let is_put = change != Change::Delete;
+                sizes.push(usize::from(is_put) * model.value_bytes(object.resource));
+            }
+            assert_eq!(sizes.len() / 3, 18_333);
+            assert_eq!(sizes.iter().sum::<usize>() / 3_000_000, 63);
+        }
     }
 
     #[test]
@@ -240,8 +267,8 @@ mod tests {
     #[test]
     fn rounds_continue_with_the_pods_of_the_round_before() {
         let mut pods: BTreeSet<_> = (0..100).collect();
-        for (_, (_, action)) in
-            (0..10).flat_map(|round| schedule_round(100, Duration::from_secs(60), 1, round))
+        for (_, (_, action)) in (0..10)
+            .flat_map(|round| schedule_round(Model::small(100), Duration::from_secs(60), 1, round))
         {
             let Action::Write(Object { resource: Resource::Pods, number }, change) = action else {
                 continue;
@@ -257,7 +284,9 @@ mod tests {
     #[test]
     fn only_objects_that_exist_are_updated_or_deleted() {
         for nodes in [100, 1234] {
-            let stored = |it: Resource| (0..it.stored(nodes)).map(move |number| it.object(number));
+            let stored = |it: Resource| {
+                (0..Model::small(nodes).stored(it)).map(move |number| it.object(number))
+            };
             let mut existing: BTreeSet<_> = Resource::all().flat_map(stored).collect();
             for (_, object, change) in writes(nodes) {
                 let is_possible = match change {
