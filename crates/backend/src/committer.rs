@@ -174,6 +174,19 @@ impl<D: Disk> Committer<D> {
         Ok(self.db.repeat_commit()?)
     }
 
+    /// See [`bolt::Db::free_pages`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn free_pages(&self) -> Option<bolt::FreePages> {
+        self.db.free_pages()
+    }
+
+    /// See [`bolt::Db::set_free_pages`].
+    #[doc(hidden)]
+    pub fn set_free_pages(&mut self, free_pages: &bolt::FreePages) {
+        self.db.set_free_pages(free_pages);
+    }
+
     /// The file as of the last commit.
     #[must_use]
     pub fn view(&self) -> bolt::ReadTx {

@@ -17,7 +17,7 @@ use crate::pages::{Extent, Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
 use crate::shape::scan_tree;
 use crate::write::WriteTx;
-use crate::{Error, Leaves, MalformedPage};
+use crate::{Error, FreePages, Leaves, MalformedPage};
 
 /// The number of pages in a new file.
 const INITIAL_PAGES: u64 = 4;
@@ -131,6 +131,27 @@ impl<D: Disk> Db<D> {
             self.load_freelist(Some(leaves))?;
         }
         Ok(())
+    }
+
+    /// The free pages of the last commit, for [`Db::set_free_pages`] in a later process. Returns
+    /// `None` if they are not known, or if that process must read the tree: the file may be
+    /// corrupted or lack a write, or has misshapen pages.
+    #[must_use]
+    pub fn free_pages(&self) -> Option<FreePages> {
+        let tx = self.begin_read();
+        let is_in_doubt = self.failed || self.options.no_sync || tx.has_met_corruption();
+        if is_in_doubt || !self.malformed.is_empty() {
+            return None;
+        }
+        FreePages::new(&tx, self.freelist.as_ref()?)
+    }
+
+    /// Spares the first [`Db::begin_write`] its walk. Does nothing if the free pages are known, or
+    /// if these are of another commit.
+    pub fn set_free_pages(&mut self, free_pages: &FreePages) {
+        if self.freelist.is_none() && free_pages.is_of(&self.begin_read()) {
+            self.freelist = Some(free_pages.to_freelist());
+        }
     }
 
     /// Returns the free pages. The first call walks the tree to find them, and the misshapen pages.

@@ -1,6 +1,7 @@
 //! The freelist, which tracks the pages that a commit may reuse.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
 use crate::page_set::PageSet;
@@ -75,6 +76,22 @@ impl Freelist {
             }
         }
         list
+    }
+
+    /// A list of these spans, no two of which touch.
+    pub(crate) fn from_spans(spans: &[Range<u64>]) -> Self {
+        let mut list = Self::empty();
+        for span in spans {
+            list.insert_span(span.start, span.end - span.start);
+        }
+        list
+    }
+
+    /// The pages that the last commit does not use, in no order: the free and the pinned ones.
+    pub(crate) fn unused(&self) -> impl Iterator<Item = Range<u64>> {
+        let free = self.spans.iter().map(|(&id, &length)| id..id + length);
+        let pinned = self.pinned_by_reader.values().flatten();
+        free.chain(pinned.map(|page| page.id..page.id + page.page_count))
     }
 
     fn empty() -> Self {

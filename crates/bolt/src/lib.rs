@@ -21,7 +21,7 @@
 //! walk also protects the writer from a corrupted tree, as it fails if a page is used twice.
 //! [`Db::find_free_pages`] does it without reading the [`Leaves`] that a cursor has verified. The
 //! walk also finds the [`MalformedPage`] pages, which bbolt cannot modify safely, and the first
-//! commit replaces them.
+//! commit replaces them. With the [`FreePages`] of an earlier process, there is no walk.
 //!
 //! [`Db::seal`] adds page checksums. Each is stored in the parent's pointer, so it also detects
 //! lost and misdirected writes. bbolt still opens such a file. [`Scrub`] verifies cold pages, and
@@ -47,6 +47,7 @@ mod db;
 mod deprecated;
 mod error;
 mod find_many;
+mod free_pages;
 mod freelist;
 mod image;
 mod layout;
@@ -75,6 +76,7 @@ pub use db::{Db, Options, open_for_repair, open_locked, open_read_only, read_fil
 #[deprecated(note = "renamed to `Corruption`")]
 pub use error::Corruption as Damage;
 pub use error::{Corruption, Error};
+pub use free_pages::FreePages;
 pub use freelist::free_pages;
 pub use image::Image;
 pub use layout::Note;

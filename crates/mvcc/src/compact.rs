@@ -146,6 +146,10 @@ impl Compactor {
         }
     }
 
+    pub(crate) fn is_idle(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
     pub(crate) fn awaits_reads(&self) -> bool {
         self.is_blocked_by_reads
     }

@@ -297,6 +297,28 @@ impl Index {
         });
     }
 
+    /// Calls `visit` for each key in ascending order, also the deleted ones, until it fails.
+    pub(crate) fn try_for_each<E>(
+        &self,
+        mut visit: impl FnMut(&[u8], &KeyHistory) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let all = Span { from: b"", end: End::Unbounded };
+        let mut key = Vec::new();
+        let mut buffer = KeyHistory::default();
+        let mut result = Ok(());
+        let visit_leaf = |leaf: &Leaf, range: Range<usize>| {
+            leaf.prefix().clone_into(&mut key);
+            result = range.map(|position| leaf.record(position)).try_for_each(|record| {
+                key.truncate(leaf.prefix().len());
+                key.extend_from_slice(record.suffix);
+                visit(&key, self.histories.unpack(record.history, &mut buffer))
+            });
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        Cursor::default().advance(&self.tree, &all, usize::MAX, |_| false, visit_leaf);
+        result
+    }
+
     /// Counts the keys of `span` that exist at revision `at_rev`, in chunks like [`Index::walk`].
     /// It looks only into the leaves at the ends of the span, and those in which a key was created
     /// or deleted after `at_rev`. It begins no leaf after `keys_max` such keys.

@@ -23,6 +23,7 @@ mod range;
 mod reader;
 mod restore;
 mod rev;
+mod saved_index;
 mod shared;
 mod sort;
 mod store;
@@ -43,6 +44,7 @@ pub use prefix_scan::{PrefixScan, PrefixSize};
 pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
 pub use rev::Rev;
+pub use saved_index::SavedIndex;
 pub use store::{FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY, Store};
 pub use txn::{DeleteRange, KeyMeta, Put, WriteTxn};
 

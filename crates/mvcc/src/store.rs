@@ -11,7 +11,7 @@ use crate::index::Index;
 use crate::quota::Maintenance;
 use crate::restore::Restored;
 use crate::shared::Shared;
-use crate::{CompactionProgress, Error, Reader, Rev, WriteTxn, restore};
+use crate::{CompactionProgress, Error, Reader, Rev, SavedIndex, WriteTxn, restore};
 
 /// Key in bucket `meta`: the revision of the last compaction that was requested.
 pub const SCHEDULED_COMPACT_KEY: &[u8] = b"scheduledCompactRev";
@@ -41,8 +41,23 @@ impl Store {
     /// # Errors
     /// If the backend fails or is corrupted.
     pub fn restore(backend: &mut Backend) -> Result<(Self, Vec<(Bytes, i64)>), Error> {
+        Self::restore_with(backend, None)
+    }
+
+    /// Like [`Store::restore`]. If `saved` is given, it must be of the backend's last commit, and
+    /// no record is read.
+    ///
+    /// # Errors
+    /// If the backend fails or is corrupted.
+    pub fn restore_with(
+        backend: &mut Backend,
+        saved: Option<SavedIndex>,
+    ) -> Result<(Self, Vec<(Bytes, i64)>), Error> {
         let backend_reader = backend.reader();
-        let Restored { index, revision, leases, leaves } = restore::restore(&backend_reader)?;
+        let Restored { index, revision, leases, leaves } = match saved {
+            Some(SavedIndex(restored)) => restored,
+            None => restore::restore(&backend_reader)?,
+        };
         backend.set_leaves(leaves);
         Ok((Self::load(backend_reader, index, revision)?, leases))
     }
@@ -152,6 +167,13 @@ impl Store {
         batch_limit: usize,
     ) -> Result<CompactionProgress, Error> {
         self.compactor.step(&self.reader, backend, batch_limit)
+    }
+
+    /// Whether a requested compaction is unfinished. The index may then lack revisions that the
+    /// backend still has.
+    #[must_use]
+    pub fn is_compacting(&self) -> bool {
+        !self.compactor.is_idle()
     }
 
     /// Whether the last step of a compaction has ended in the index or in the middle of a batch,

@@ -23,6 +23,7 @@ mod handshake;
 mod hashes;
 pub mod heal;
 mod held_appends;
+pub mod index_cache;
 pub mod invariants;
 pub mod lazy;
 mod leases;

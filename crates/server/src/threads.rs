@@ -26,7 +26,10 @@ pub(crate) mod watch;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
+use std::time::Instant;
 
+use platform::OsDisk;
+use replica::boot::Files;
 use rpc::{AccessLog, Inbox, ReactorMessage};
 use transport::Transport;
 
@@ -39,6 +42,7 @@ use crate::heal::monitor::MonitorHandle;
 use crate::peers::requests::PeerRequests;
 use crate::shared::spawn::join;
 use crate::storage::disk_guard::DiskGuard;
+use crate::storage::index_cache::{self, ClosedDatabase};
 
 /// All threads of a member except the acceptors, with the queues through which they are stopped.
 #[derive(Debug)]
@@ -49,8 +53,8 @@ pub(crate) struct Threads {
     pub(crate) disk: JoinHandle<()>,
     pub(crate) disk_guard: DiskGuard,
     pub(crate) to_apply: SyncSender<::apply::Input>,
-    pub(crate) apply: JoinHandle<()>,
-    pub(crate) commit: JoinHandle<()>,
+    pub(crate) apply: JoinHandle<::apply::Applier>,
+    pub(crate) commit: JoinHandle<ClosedDatabase>,
     pub(crate) scans: JoinHandle<()>,
     pub(crate) watch: JoinHandle<()>,
     pub(crate) scrub: ScrubHandle,
@@ -76,10 +80,12 @@ impl Reporters {
 }
 
 impl Threads {
-    /// Drains in-flight RPCs, transfers leadership, and flushes all buffered state to disk.
-    pub(crate) fn stop(self) {
+    /// Drains in-flight RPCs, transfers leadership, flushes all buffered state to disk, and saves
+    /// the index cache among `files`.
+    pub(crate) fn stop(self, files: Files<OsDisk>) {
+        let stopping_since = Instant::now();
         self.disk_guard.stop();
-        self.scrub.stop();
+        let is_intact = self.scrub.stop();
         if let Some(check) = self.reporters.certificate_check {
             check.stop();
         }
@@ -94,13 +100,19 @@ impl Threads {
         join(self.disk);
         let _ = self.to_apply.send(::apply::Input::Stop);
         drop(self.to_apply);
-        [self.apply, self.commit, self.scans, self.watch].into_iter().for_each(join);
+        let applier = self.apply.join();
+        let database = self.commit.join();
+        [self.scans, self.watch].into_iter().for_each(join);
         drop(self.transport);
         if let Some(exporter) = self.reporters.exporter {
             exporter.stop();
         }
         if let Some(access_log) = self.reporters.access_log {
             access_log.stop();
+        }
+        // This comes last, because it may use all the time that is left.
+        if is_intact && let (Ok(applier), Ok(database)) = (applier, database) {
+            index_cache::save(files, applier, database, stopping_since);
         }
     }
 }

@@ -20,7 +20,7 @@ pub fn seeds_needed(options: &Options) -> Option<u64> {
 }
 
 /// Events other than faults that are counted, and must happen.
-const NON_FAULT_EVENTS: [&str; 34] = [
+const NON_FAULT_EVENTS: [&str; 35] = [
     "starved process",
     "slow leader",
     "priority leadership transfer",
@@ -35,6 +35,7 @@ const NON_FAULT_EVENTS: [&str; 34] = [
     "leader considered down",
     "deferred small commit",
     "deferred scan",
+    "start from the index cache",
     "deletion in steps",
     "write during a deletion",
     "lost message",

@@ -8,7 +8,7 @@ use replica::Event;
 use crate::membership::Change;
 use crate::net::Throttle;
 use crate::plan::{MS, SECOND};
-use crate::process::{STAGES, Stage};
+use crate::process::{STAGES, Stage, catch_panic};
 use crate::trace;
 use crate::world::{Action, ClockJump, World};
 
@@ -569,10 +569,20 @@ impl World {
             }
             FaultEnd::Stopped { node, incarnation } => {
                 let host = &self.nodes[node];
-                if host.incarnation == incarnation && host.process.is_some() {
-                    self.kill_and_restart(node, false);
+                if host.incarnation == incarnation {
+                    self.stop_and_restart(node);
                 }
             }
+        }
+    }
+
+    /// Ends a process cleanly, and starts the member again later.
+    fn stop_and_restart(&mut self, node: usize) {
+        let now = self.clock(node);
+        let Some(process) = &mut self.nodes[node].process else { return };
+        match catch_panic(|| process.stop(now, &mut self.observer)) {
+            Ok(()) => self.kill_and_restart(node, false),
+            Err(exit) => self.handle_exit(node, &exit),
         }
     }
 

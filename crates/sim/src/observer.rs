@@ -123,6 +123,8 @@ pub struct Observer {
     pub deferred_commits: u64,
     /// How many replies were finished after apply had gone on.
     pub deferred_scans: u64,
+    /// How many processes have started from the index cache.
+    pub index_cache_starts: u64,
     /// The revisions that a member has deleted in steps, and whether later ones were written
     /// meanwhile.
     pub stepped_deletions: BTreeMap<i64, bool>,

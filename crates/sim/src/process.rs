@@ -6,6 +6,7 @@ mod apply_stage;
 mod boot;
 mod consensus_stage;
 mod disk_stages;
+mod index_cache;
 mod invariants;
 mod keep_alives;
 mod space;
@@ -164,6 +165,8 @@ pub struct Process {
     /// The etcd incompatibilities found in the files at startup. [`Process::begin`] reports them.
     pub(crate) findings: Vec<replica::invariants::Finding>,
     checked_records: invariants::CheckedRecords,
+    /// Whether it has started from the index cache.
+    has_used_index_cache: bool,
     /// The consensus stage.
     pub replica: Replica,
     /// The apply stage, which has the member's state.

@@ -64,6 +64,11 @@ fn database(recorder: &mut Recorder<'_>) -> Result {
         recorder.start(FREQUENT_SNAPSHOTS)?;
         recorder.write(3, MIXED)
     })?;
+    recorder.phase("stop", |recorder| {
+        recorder.cluster.stop(MEMBER_UNDER_TEST)?;
+        recorder.start(FREQUENT_SNAPSHOTS)?;
+        recorder.write(3, MIXED)
+    })?;
     recorder.phase("offline-defragmentation", |recorder| {
         recorder.cluster.stop(MEMBER_UNDER_TEST)?;
         let mut defrag = recorder.host.command(&recorder.setup.binaries.etcdutl);

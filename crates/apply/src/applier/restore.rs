@@ -6,14 +6,15 @@ use backend::{Backend, ConsistentIndex};
 use cluster::{Alarms, Cluster};
 use known_bugs::known_bug;
 use lease::Lessor;
-use mvcc::Store;
 use mvcc::watch::Hub;
+use mvcc::{SavedIndex, Store};
 use raft::{EntryId, Snapshot};
 
 use super::{Applier, Options};
 use crate::Stats;
 use crate::commit::CommitWaiters;
 use crate::compactor::Compactor;
+use crate::execute::CORRUPT;
 use crate::message::Output;
 
 /// Why the state could not be restored; the caller stops the process.
@@ -40,7 +41,23 @@ impl Applier {
     /// # Errors
     /// If the backend is corrupted or its disk failed.
     pub fn restore(
+        backend: Backend,
+        options: Options,
+        cluster: Cluster,
+        conf_state: raft::ConfState,
+        snapshot_index: u64,
+        now: Duration,
+    ) -> Result<(Self, Hub), RestoreError> {
+        Self::restore_with(backend, None, options, cluster, conf_state, snapshot_index, now)
+    }
+
+    /// Like [`Applier::restore`]. For `saved_index`, see [`Store::restore_with`].
+    ///
+    /// # Errors
+    /// If the backend is corrupted or its disk failed.
+    pub fn restore_with(
         mut backend: Backend,
+        saved_index: Option<SavedIndex>,
         options: Options,
         cluster: Cluster,
         conf_state: raft::ConfState,
@@ -48,7 +65,7 @@ impl Applier {
         now: Duration,
     ) -> Result<(Self, Hub), RestoreError> {
         let mut lessor = Lessor::restore(&backend, options.lease_ttl_min)?;
-        let store = restore_keys(&mut backend, &mut lessor)?;
+        let store = restore_keys(&mut backend, saved_index, &mut lessor)?;
         let alarms = Alarms::restore(&backend)?;
         let auth = auth::Store::restore(&mut backend)?;
         let hub = Hub::new(options.watch.clone(), store.reader());
@@ -90,6 +107,23 @@ impl Applier {
         };
         applier.configure_space(now);
         Ok((applier, hub))
+    }
+
+    /// Why the key index and the lease attachments may differ from those that a restore would build
+    /// from the last commit; `None` if they are the same.
+    #[must_use]
+    pub fn index_doubt(&self) -> Option<&'static str> {
+        if self.pending_install.is_some() {
+            Some("a snapshot is being installed")
+        } else if self.store.is_compacting() {
+            Some("a compaction is unfinished")
+        } else if self.is_deleting() || self.is_committing() || self.backend.pending() > 0 {
+            Some("some writes are not committed")
+        } else if self.store.reader().has_met_corruption() || self.alarms.is_raised(CORRUPT) {
+            Some("corruption was found")
+        } else {
+            None
+        }
     }
 
     /// See [`Store::save_written`]. Nothing is saved while the member catches up, because the
@@ -161,7 +195,7 @@ impl Applier {
         let mut lessor = Lessor::restore(backend, self.options.lease_ttl_min)?;
         // Free the old index before building the new one.
         self.store.retire();
-        self.store = restore_keys(backend, &mut lessor)?;
+        self.store = restore_keys(backend, None, &mut lessor)?;
         self.lessor.replace(lessor);
         let mut cluster = Cluster::restore(backend)?;
         // The member records in a database from an older leader may be wrong.
@@ -183,8 +217,12 @@ impl Applier {
 }
 
 /// Restores the keys, and attaches them to their leases.
-fn restore_keys(backend: &mut Backend, lessor: &mut Lessor) -> Result<Store, RestoreError> {
-    let (store, attachments) = Store::restore(backend)?;
+fn restore_keys(
+    backend: &mut Backend,
+    saved_index: Option<SavedIndex>,
+    lessor: &mut Lessor,
+) -> Result<Store, RestoreError> {
+    let (store, attachments) = Store::restore_with(backend, saved_index)?;
     for (key, lease) in attachments {
         // A key whose lease no longer exists keeps the lease ID and never expires, as in etcd.
         lessor.attach(lease, &key);

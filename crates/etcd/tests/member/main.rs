@@ -19,6 +19,7 @@ mod healing_operator_errors;
 mod healing_repair;
 mod healing_status;
 mod hosts;
+mod index_cache;
 mod large_hosts;
 mod leaders;
 mod live_settings;

@@ -16,6 +16,9 @@ pub(crate) enum ChangeKind {
     Tombstone,
 }
 
+/// The kinds, by their packed numbers.
+const KINDS: [ChangeKind; 3] = [ChangeKind::Put, ChangeKind::PutLeased, ChangeKind::Tombstone];
+
 /// One revision of a key, in 16 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
@@ -94,9 +97,17 @@ impl Change {
     pub(crate) fn unpack(base: i64, bytes: &mut &[u8]) -> Self {
         let main = base + varint::take(bytes).cast_signed();
         let sub_and_kind = varint::take(bytes);
-        let kind = [ChangeKind::Put, ChangeKind::PutLeased, ChangeKind::Tombstone]
-            [sub_and_kind as usize & 3];
+        let kind = KINDS[sub_and_kind as usize & 3];
         Self { main, sub: (sub_and_kind >> 2) as u32, kind }
+    }
+
+    /// Like [`Change::unpack`], for untrusted bytes.
+    #[inline]
+    pub(crate) fn try_unpack(base: i64, bytes: &mut &[u8]) -> Option<Self> {
+        let main = base.checked_add_unsigned(varint::try_take(bytes)?)?;
+        let sub_and_kind = varint::try_take(bytes)?;
+        let kind = *KINDS.get(sub_and_kind as usize & 3)?;
+        Some(Self { main, sub: u32::try_from(sub_and_kind >> 2).ok()?, kind })
     }
 
     pub(super) fn is_tombstone(self) -> bool {
@@ -141,12 +152,12 @@ impl KeyHistory {
         changes.for_each(|change| self.append(change));
     }
 
-    pub(super) fn changes(&self) -> &[Change] {
+    pub(crate) fn changes(&self) -> &[Change] {
         &self.changes
     }
 
     /// The origin of the first change, if it is a put that did not create the key.
-    pub(super) fn compacted_origin(&self) -> Option<Origin> {
+    pub(crate) fn compacted_origin(&self) -> Option<Origin> {
         let first = *self.changes.first()?;
         self.origin.filter(|origin| !first.is_tombstone() && *origin != Origin::of(first))
     }
@@ -159,6 +170,11 @@ impl KeyHistory {
     /// Whether the key exists at the current revision.
     pub(super) fn is_live(&self) -> bool {
         self.live_start() < self.changes.len()
+    }
+
+    /// Whether the key exists at the current revision, and has a lease.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.changes.last().is_some_and(|change| change.kind == ChangeKind::PutLeased)
     }
 
     /// The main revision since which the key has existed, or not existed. If the put that created

@@ -65,6 +65,21 @@ impl Histories {
         state
     }
 
+    /// The whole history. A short one is unpacked into `buffer`.
+    pub(super) fn unpack<'a>(
+        &'a self,
+        packed: &[u8],
+        buffer: &'a mut KeyHistory,
+    ) -> &'a KeyHistory {
+        match Packed::parse(packed) {
+            Packed::Short(origin, changes) => {
+                buffer.refill(origin, changes);
+                buffer
+            }
+            Packed::Long(id) => &self.long[&id],
+        }
+    }
+
     /// Adds the latest change to `packed`, which is empty for a new key. Writes the result to
     /// `out`, and returns the state of the key that the change replaces.
     pub(super) fn push(

@@ -1,4 +1,4 @@
-//! Unchecked varint encoding, for data that never leaves memory.
+//! Varint encoding. Only [`try_take`] checks its input.
 
 /// Appends `value`, seven bits to a byte.
 #[inline]
@@ -23,4 +23,11 @@ pub(crate) fn take(bytes: &mut &[u8]) -> u64 {
         shift = shift.wrapping_add(7);
     }
     value
+}
+
+/// Like [`take`], but returns `None` unless `bytes` begin with a whole number.
+#[inline]
+pub(crate) fn try_take(bytes: &mut &[u8]) -> Option<u64> {
+    const BYTES_MAX: usize = 10;
+    bytes.iter().take(BYTES_MAX).any(|byte| *byte < 0x80).then(|| take(bytes))
 }

@@ -45,6 +45,11 @@ impl<D: Disk> Files<D> {
         self.member_dir.join("origin")
     }
 
+    /// The path of the [index cache](crate::index_cache).
+    pub fn index_cache_path(&self) -> PathBuf {
+        self.member_dir.join("index-cache")
+    }
+
     pub(crate) fn failover_record_path(&self) -> PathBuf {
         self.member_dir.join("takeover")
     }

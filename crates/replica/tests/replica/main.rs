@@ -3,6 +3,7 @@
 mod ballast;
 mod boot;
 mod heal;
+mod index_cache;
 mod invariants;
 mod members;
 mod pairing;

@@ -25,6 +25,7 @@ use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
 use crate::storage::disk_guard::DiskGuard;
+use crate::storage::index_cache::ClosedDatabase;
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::apply::Outputs;
@@ -265,7 +266,7 @@ pub(super) struct Disks {
 /// The threads that write the database and the WAL, and their queues.
 struct Writers {
     to_commit: Sender<CommitInput>,
-    commit: JoinHandle<()>,
+    commit: JoinHandle<ClosedDatabase>,
     to_disk: Sender<DiskInput>,
     disk: JoinHandle<()>,
 }

@@ -8,10 +8,10 @@ use tokio::runtime::{self, Runtime};
 use crate::LaunchError;
 
 /// Starts a thread. An error names the thread.
-pub(crate) fn start_thread(
+pub(crate) fn start_thread<T: Send + 'static>(
     name: &str,
-    run: impl FnOnce() + Send + 'static,
-) -> Result<JoinHandle<()>, LaunchError> {
+    run: impl FnOnce() -> T + Send + 'static,
+) -> Result<JoinHandle<T>, LaunchError> {
     thread::Builder::new()
         .name(name.to_owned())
         .spawn(run)

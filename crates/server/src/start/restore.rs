@@ -20,6 +20,7 @@ use crate::config::version_pin::VersionPin;
 use crate::monitors::corruption;
 use crate::shared::Shared;
 use crate::storage::checksums::add_checksums;
+use crate::storage::index_cache;
 use crate::storage::progress_file::ProgressFile;
 
 /// The parts of a member, ready to be given to their threads.
@@ -67,8 +68,10 @@ pub(crate) fn restore<D: Disk>(
     // With several members, the version is raised once the versions of all of them are known.
     let is_single_member = peers.is_empty() && cluster.members().len() < 2;
     let first_version = if is_single_member { version_pin.highest() } else { Version::CLUSTER_MIN };
-    let (mut applier, hub) = Applier::restore(
+    let saved_index = index_cache::load(&config.files(), start_mode, &cluster, &mut committer);
+    let (mut applier, hub) = Applier::restore_with(
         backend,
+        saved_index,
         options::apply(
             config,
             settings,

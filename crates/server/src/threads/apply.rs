@@ -69,7 +69,7 @@ pub(crate) struct Outputs {
 }
 
 /// Starts the thread, whose queue is `inputs`. It exits on [`Input::Stop`], after it has committed
-/// all buffered writes to the backend.
+/// all buffered writes to the backend, and returns the final state.
 pub(crate) fn start(
     shared: &Shared<'_>,
     inputs: Receiver<Input>,
@@ -77,7 +77,7 @@ pub(crate) fn start(
     publisher: Publisher,
     outputs: Outputs,
     watchers: Watchers,
-) -> Result<JoinHandle<()>, LaunchError> {
+) -> Result<JoinHandle<Applier>, LaunchError> {
     let stage = ApplyStage {
         applier,
         entry_queue: ApplyQueue::default(),
@@ -130,7 +130,7 @@ struct ApplyStage {
 }
 
 impl ApplyStage {
-    fn run(mut self, inputs: &Receiver<Input>) {
+    fn run(mut self, inputs: &Receiver<Input>) -> Applier {
         let mut out = Output::default();
         let mut first_input = None;
         loop {
@@ -147,6 +147,7 @@ impl ApplyStage {
         self.save_revision_ages(self.clock.monotonic());
         close(&mut self.applier, inputs, &self.outputs.commit, &self.clock, &mut out);
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
+        self.applier
     }
 
     /// Handles inputs and expired timers. Returns how long the thread may wait for the next input,

@@ -20,6 +20,7 @@ use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
 use crate::storage::checksums::add_checksums;
 use crate::storage::defrag::{CommitTimes, Defragmentation};
+use crate::storage::index_cache::ClosedDatabase;
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Meter, MeteredDisk};
 use crate::storage::progress_file::ProgressFile;
@@ -50,7 +51,7 @@ pub(crate) fn start<D: Disk>(
     snapshotter: Snapshotter<MeteredDisk<D, OsClock>>,
     memory_lock: Option<MemoryLock>,
     reclaimer: &Reclaimer,
-) -> Result<(Sender<CommitInput>, JoinHandle<()>), LaunchError> {
+) -> Result<(Sender<CommitInput>, JoinHandle<ClosedDatabase>), LaunchError> {
     let (queue, inputs) = mpsc::channel();
     let thread = CommitThread {
         committer,
@@ -93,7 +94,7 @@ struct CommitThread<D: Disk, C> {
 }
 
 impl<D: Disk, C: Clock> CommitThread<D, C> {
-    fn run(mut self) {
+    fn run(mut self) -> ClosedDatabase {
         loop {
             let wait = match &self.defragmentation {
                 Some((defragmentation, _)) => {
@@ -104,7 +105,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
             match self.inputs.recv_timeout(wait) {
                 Ok(input) => self.handle(input),
                 Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Disconnected) => return ClosedDatabase::new(self.committer),
             }
             self.continue_defragmentation();
         }

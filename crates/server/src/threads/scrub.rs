@@ -18,7 +18,7 @@ use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
-use crate::shared::spawn::{join, start_thread};
+use crate::shared::spawn::start_thread;
 use crate::storage::progress_file::ProgressFile;
 
 /// How many corrupted pages a step logs. A corrupted disk can have millions.
@@ -39,13 +39,14 @@ fn corruption_advice(MemberWords { client_url, dir_args, .. }: &MemberWords) -> 
 #[derive(Debug)]
 pub(crate) struct ScrubHandle {
     stop: Sender<()>,
-    thread: JoinHandle<()>,
+    thread: JoinHandle<bool>,
 }
 
 impl ScrubHandle {
-    pub(crate) fn stop(self) {
+    /// Returns whether the scrub knows of no corrupted page.
+    pub(crate) fn stop(self) -> bool {
         drop(self.stop);
-        join(self.thread);
+        self.thread.join().unwrap_or(false)
     }
 }
 
@@ -82,6 +83,7 @@ pub(crate) fn start(
             }
         }
         thread.save_progress();
+        thread.scrubber.corrupted_page_count() == 0
     })?;
     Ok(ScrubHandle { stop, thread })
 }

@@ -300,6 +300,12 @@ impl Harness {
                 self.drop_in_flight();
                 self.boot(TARGET)?;
             }
+            WorkloadStep::Stop => {
+                if let Some(process) = &mut self.members[TARGET].process {
+                    process.stop(self.now, &mut self.observer)?;
+                }
+                self.step(WorkloadStep::Kill)?;
+            }
             WorkloadStep::Power => self.power_fails()?,
             WorkloadStep::AddLearner => {
                 let id = member_id(&["http://learner:2380".to_owned()], "crash");

@@ -33,6 +33,8 @@ pub enum WorkloadStep {
     Purge,
     /// Kills the process and starts it again.
     Kill,
+    /// Stops the process cleanly and starts it again.
+    Stop,
     /// Lets the power fail, with some of the unsynced data kept, and starts the member again.
     Power,
     /// Adds a learner that never starts.
@@ -127,6 +129,10 @@ pub const WORKLOADS: &[Workload] = &[
     Workload { target: Target::Survivor, snapshot_count: Some(4), ..single_member("forced-after-snapshot", &[
         S::Attach, S::Puts(2), S::Wait, S::Detach, S::Puts(12), S::Wait, S::Attach, S::Puts(2), S::Wait, S::Pass(200),
     ]) },
+    single_member("stops", &[
+        S::Puts(5), S::Leases(4), S::Stop, S::Deletes(2), S::LargePuts(2), S::Compact, S::Stop, S::Puts(3),
+        S::Wait, S::Pass(100), S::Stop, S::Power, S::Puts(2), S::Defragment, S::Stop, S::Puts(2), S::Wait,
+    ]),
 ];
 
 /// The settings of the members in a workload. What the workload does not set is drawn.

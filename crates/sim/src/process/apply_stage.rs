@@ -127,7 +127,7 @@ impl Process {
         self.submit_to_commit(output);
     }
 
-    fn submit_to_commit(&mut self, output: &mut apply::Output) {
+    pub(super) fn submit_to_commit(&mut self, output: &mut apply::Output) {
         self.commit_inputs.extend(output.commit.take().map(CommitInput::Commit));
         self.commit_inputs.extend(output.install.take().map(CommitInput::Install));
         if std::mem::take(&mut output.defragment) {

@@ -16,7 +16,7 @@ use replica::{LogWriter, Replica, TimeLimits};
 
 use super::keep_alives::KeepAlives;
 use super::space::{DiskGuard, GuardedDisk};
-use super::{Exit, Leadership, Process, disk_error, invariants};
+use super::{Exit, Leadership, Process, disk_error, index_cache, invariants};
 use crate::request_id::{self, SERVER_REACTOR};
 
 /// The identity of a member, which stays the same from its first start on.
@@ -147,8 +147,11 @@ impl Process {
         let boot::Storage { mut backend, mut committer, mut log, snapshotter, wal_dir, .. } =
             loaded.storage;
         committer.add_checksums(&mut backend, |_| ()).map_err(disk_error)?;
-        let (applier, hub) = Applier::restore(
+        let cache = index_cache::take(&files, start, &loaded.cluster, &backend.reader())?;
+        let has_used_index_cache = cache.is_some();
+        let (applier, hub) = Applier::restore_with(
             backend,
+            cache.map(|cache| cache.install(&mut committer)),
             apply_options(id, &identity.name, settings, seed),
             loaded.cluster,
             loaded.conf_state,
@@ -185,6 +188,7 @@ impl Process {
             auth: applier.auth().clone(),
             leadership: Leadership::default(),
             findings,
+            has_used_index_cache,
             checked_records: invariants::CheckedRecords::default(),
             replica,
             unreported_results: ApplyNotifications::new(request_id::new(id, SERVER_REACTOR, 0)),

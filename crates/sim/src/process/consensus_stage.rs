@@ -17,6 +17,7 @@ impl Process {
     pub fn begin(&mut self, out: &mut Vec<Output>, observer: &mut Observer) -> Result<(), Exit> {
         let findings = std::mem::take(&mut self.findings);
         self.report(findings, observer);
+        observer.index_cache_starts += u64::from(self.has_used_index_cache);
         let mut effects = Vec::new();
         self.replica.flush(&mut effects);
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))
