@@ -98,7 +98,8 @@ impl Database {
     }
 
     /// Checks a database that has reached the last of `snapshot_records`, which are the WAL's valid
-    /// snapshots. `replay` begins there.
+    /// snapshots. The older ones may be missing once the first segment is purged. `replay` begins
+    /// at the last.
     pub(crate) fn mismatch<D: Disk>(
         &self,
         disk: &D,

@@ -103,7 +103,7 @@ impl<'a, F: File> Decoder<'a, F> {
     }
 
     /// Continues in the first segment where an earlier decoder had this [`Decoder::offset`] and
-    /// [`Decoder::crc`], after an entry.
+    /// [`Decoder::crc`], after the segment's header.
     pub(crate) fn resume(&mut self, offset: u64, crc: u32) {
         self.offset = offset;
         self.crc = crc;

@@ -33,6 +33,7 @@ mod lock;
 mod lookup;
 mod names;
 mod proto;
+mod reading;
 mod record;
 mod replay;
 pub mod scan;
@@ -45,6 +46,8 @@ pub use lock::{Lock, lock};
 pub use lookup::{Bookmark, Excerpt, Lookup};
 pub use names::exists;
 pub use platform::{Disk, OsDisk};
+#[doc(hidden)]
+pub use reading::Reading;
 pub use record::{Metadata, SnapshotRecord};
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
 pub use survey::Survey;

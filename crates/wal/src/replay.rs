@@ -10,7 +10,7 @@ use crate::error::IoContext;
 use crate::names::{self, SegmentName};
 use crate::proto::Fields;
 use crate::record::RecordType;
-use crate::{Error, Metadata, Reason, SnapshotRecord};
+use crate::{Error, Metadata, Reading, Reason, SnapshotRecord};
 
 pub(crate) const ENTRY: &str = "raftpb.Entry";
 const HARD_STATE: &str = "raftpb.HardState";
@@ -75,6 +75,7 @@ pub(crate) struct Replayer {
     /// snapshot.
     pub(crate) last_index: u64,
     pub(crate) is_torn: bool,
+    pub(crate) snapshots: RecordedSnapshots,
     is_snapshot_found: bool,
     /// The term of the entry at the snapshot's index, if the segments that are read contain it.
     term_at_snapshot: Option<u64>,
@@ -116,27 +117,23 @@ impl Replayer {
         }
     }
 
-    /// Reads everything after `start_snapshot`.
+    /// Reads everything after `start_snapshot`, or continues to do so.
     pub(crate) fn read<F: platform::File>(
+        &mut self,
         decoder: &mut Decoder<'_, F>,
         start_snapshot: &SnapshotRecord,
-    ) -> Result<Self, Error> {
-        let mut replayer = Self::default();
-        loop {
+    ) -> Result<(), Error> {
+        self.is_torn = loop {
             let (kind, data) = match decoder.next()? {
                 Next::Record(kind, data) => (kind, data),
-                Next::End => break,
-                Next::Torn => {
-                    replayer.is_torn = true;
-                    break;
-                }
+                Next::End => break false,
+                Next::Torn => break true,
             };
-            replayer.record(kind, data, start_snapshot).map_err(|reason| decoder.error(reason))?;
-        }
-        if !replayer.is_snapshot_found {
-            return Err(Error::SnapshotNotFound);
-        }
-        Ok(replayer)
+            let result = self.record(kind, data, start_snapshot);
+            let result = result.and_then(|()| self.snapshots.record(kind, data));
+            result.map_err(|reason| decoder.error(reason))?;
+        };
+        if self.is_snapshot_found { Ok(()) } else { Err(Error::SnapshotNotFound) }
     }
 
     fn record(
@@ -278,7 +275,7 @@ pub(crate) struct OpenSegment<F> {
 }
 
 /// Opens segments for reading, with their lengths.
-fn open_files<D: Disk>(
+pub(crate) fn open_files<D: Disk>(
     disk: &D,
     dir: &Path,
     names: &[SegmentName],
@@ -309,9 +306,7 @@ pub fn open_for_read<D: Disk>(
     dir: &Path,
     start_snapshot: &SnapshotRecord,
 ) -> Result<Replay, Error> {
-    let files = open_files(disk, dir, &names::segments_from(disk, dir, start_snapshot.index)?)?;
-    let mut decoder = Decoder::new(dir, sources(&files));
-    Ok(Replayer::read(&mut decoder, start_snapshot)?.replay)
+    Ok(Reading::at(disk, dir, start_snapshot)?.replayer.replay)
 }
 
 /// Like [`open_for_read`], but reads the entries after any index, whether it has a snapshot or not.
@@ -384,48 +379,77 @@ pub fn visit_entries<D: Disk>(
 /// # Errors
 /// If the disk fails or the WAL is corrupted other than by a torn tail.
 pub fn valid_snapshots<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
-    let (mut snapshots, commit) = recorded_snapshots(disk, dir)?;
-    snapshots.retain(|snapshot| snapshot.record.index <= commit);
-    if snapshots.iter().any(|snapshot| !snapshot.is_abandoned) {
-        snapshots.retain(|snapshot| !snapshot.is_abandoned);
-    }
-    Ok(snapshots.into_iter().map(|snapshot| snapshot.record).collect())
+    Ok(recorded_snapshots(disk, dir)?.valid())
 }
 
 /// A snapshot record, which may not be committed.
+#[derive(Debug)]
 pub(crate) struct RecordedSnapshot {
     pub(crate) record: SnapshotRecord,
     /// Whether an entry that it covers was written after it, before it was committed.
     is_abandoned: bool,
 }
 
-/// Returns all snapshot records of a WAL in their order, and its last commit index.
-pub(crate) fn recorded_snapshots<D: Disk>(
-    disk: &D,
-    dir: &Path,
-) -> Result<(Vec<RecordedSnapshot>, u64), Error> {
-    let files = open_files(disk, dir, &names::newest_segments(disk, dir)?)?;
-    let mut decoder = Decoder::new(dir, sources(&files));
-    let mut snapshots = Vec::<RecordedSnapshot>::new();
-    let mut commit = 0;
-    loop {
-        let result = match decoder.next()? {
-            Next::Record(RecordType::Snapshot, data) => snapshot(data)
-                .map(|record| snapshots.push(RecordedSnapshot { record, is_abandoned: false })),
-            Next::Record(RecordType::State, data) => state(data).map(|state| commit = state.commit),
-            Next::Record(RecordType::Entry, data) => {
-                let newest_first = snapshots.iter_mut().rev();
+/// Collects the snapshot records of a WAL while it is read.
+#[derive(Debug, Default)]
+pub(crate) struct RecordedSnapshots {
+    /// In the order in which they were written.
+    pub(crate) all: Vec<RecordedSnapshot>,
+    /// The last commit index.
+    commit: u64,
+}
+
+impl RecordedSnapshots {
+    fn record(&mut self, kind: RecordType, data: &[u8]) -> Result<(), Reason> {
+        match kind {
+            RecordType::Snapshot => {
+                self.all.push(RecordedSnapshot { record: snapshot(data)?, is_abandoned: false });
+            }
+            RecordType::State => self.commit = state(data)?.commit,
+            RecordType::Entry => {
+                let commit = self.commit;
+                let newest_first = self.all.iter_mut().rev();
                 for snapshot in newest_first.take_while(|snapshot| snapshot.record.index > commit) {
                     let is_covered = |entry: Entry| entry.index <= snapshot.record.index;
                     snapshot.is_abandoned =
                         snapshot.is_abandoned || Entry::decode_slice(data).is_ok_and(is_covered);
                 }
-                Ok(())
             }
-            Next::Record(..) => Ok(()),
-            Next::End | Next::Torn => break,
-        };
-        result.map_err(|reason| decoder.error(reason))?;
+            RecordType::Metadata | RecordType::Crc => {}
+        }
+        Ok(())
     }
-    Ok((snapshots, commit))
+
+    fn committed(&self) -> impl Iterator<Item = &RecordedSnapshot> {
+        self.all.iter().filter(|snapshot| snapshot.record.index <= self.commit)
+    }
+
+    /// The committed records that are not abandoned.
+    pub(crate) fn continued(&self) -> Vec<SnapshotRecord> {
+        let continued = self.committed().filter(|snapshot| !snapshot.is_abandoned);
+        continued.map(|snapshot| snapshot.record.clone()).collect()
+    }
+
+    /// See [`valid_snapshots`].
+    fn valid(&self) -> Vec<SnapshotRecord> {
+        let continued = self.continued();
+        if continued.is_empty() {
+            return self.committed().map(|snapshot| snapshot.record.clone()).collect();
+        }
+        continued
+    }
+}
+
+/// Returns all snapshot records of a WAL.
+pub(crate) fn recorded_snapshots<D: Disk>(
+    disk: &D,
+    dir: &Path,
+) -> Result<RecordedSnapshots, Error> {
+    let files = open_files(disk, dir, &names::newest_segments(disk, dir)?)?;
+    let mut decoder = Decoder::new(dir, sources(&files));
+    let mut snapshots = RecordedSnapshots::default();
+    while let Next::Record(kind, data) = decoder.next()? {
+        snapshots.record(kind, data).map_err(|reason| decoder.error(reason))?;
+    }
+    Ok(snapshots)
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use platform::{Disk, File, Open};
-use raft::Snapshot;
+use raft::{EntryId, Snapshot};
 
 use crate::error::IoContext;
 use crate::names::parse_hex16;
@@ -115,6 +115,14 @@ impl<D: Disk> Snapshotter<D> {
         let mut names = self.disk.list(&self.dir).context("list", &self.dir)?;
         names.retain(|name| name.ends_with(suffix));
         Ok(names)
+    }
+
+    /// The last entry of the newest `.snap` file, according to its name.
+    #[doc(hidden)]
+    pub fn newest_id(&self) -> Option<EntryId> {
+        let name = self.names(".snap").ok()?.into_iter().max()?;
+        let term = parse_hex16(name.split_once('-')?.0)?;
+        Some(EntryId { term, index: snap_index(&name)? })
     }
 
     /// Removes what an interrupted transfer or defragmentation left: `tmp*` and `db.tmp*`.

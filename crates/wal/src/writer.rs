@@ -8,12 +8,11 @@ use known_bugs::known_bug;
 use platform::{Disk, File, Open};
 use raft::{Entry, HardState};
 
-use crate::decoder::{Decoder, SegmentSource};
+use crate::decoder::SegmentSource;
 use crate::error::IoContext;
 use crate::names::{self, SegmentName};
 use crate::record::Encoder;
-use crate::replay::Replayer;
-use crate::{Error, Metadata, Replay, SnapshotRecord};
+use crate::{Error, Metadata, Reading, Replay, SnapshotRecord};
 
 /// Space preallocated for a segment. When a segment reaches this size, the WAL continues in the
 /// next one.
@@ -178,9 +177,23 @@ impl<D: Disk> Wal<D> {
         start_snapshot: &SnapshotRecord,
         options: Options,
     ) -> Result<(Self, Replay), Error> {
+        Self::open_after(disk, dir, Reading::new(start_snapshot), options)
+    }
+
+    /// Like [`Wal::open`], but reads only what follows the end of `reading`.
+    ///
+    /// # Errors
+    /// As [`Wal::open`].
+    #[doc(hidden)]
+    pub fn open_after(
+        disk: D,
+        dir: &Path,
+        reading: Reading,
+        options: Options,
+    ) -> Result<(Self, Replay), Error> {
         let mut segments = Vec::new();
         let mut segment_lens = Vec::new();
-        for name in names::segments_from(&disk, dir, start_snapshot.index)? {
+        for name in names::segments_from(&disk, dir, reading.start_snapshot.index)? {
             let path = dir.join(name.to_string());
             let file = disk.open(&path, Open::ReadWrite).context("open", &path)?;
             if !file.try_lock().context("lock", &path)? {
@@ -192,10 +205,8 @@ impl<D: Disk> Wal<D> {
         let sources = segments.iter().zip(&segment_lens);
         let sources =
             sources.map(|(s, &len)| SegmentSource { name: s.name, file: &s.file, len }).collect();
-        let mut decoder = Decoder::new(dir, sources);
-        let mut replayer = Replayer::read(&mut decoder, start_snapshot)?;
-        let offset = decoder.offset();
-        let crc = decoder.crc();
+        let Reading { start_snapshot, mut replayer, offset, crc, .. } =
+            reading.read_to_end(dir, sources)?;
 
         let tail = segments.last().expect("a log has a segment");
         let path = dir.join(tail.name.to_string());

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use backend::Backend;
 use platform::Disk;
 use raft::{Entry, EntryId};
-use wal::SnapshotRecord;
+use wal::{Reading, SnapshotRecord};
 
 use super::restart::newer_database;
 use super::{Error, Files, Opened, Options};
@@ -18,6 +18,8 @@ use crate::pairing::{Database, Mismatch, StaleDatabase, began_empty};
 pub struct Inspection {
     /// The newest snapshot.
     pub(super) snapshot_record: SnapshotRecord,
+    /// What has been read after it.
+    pub(super) reading: Reading,
     pub(super) catch_up: CatchUp,
     pub(super) began_empty: bool,
 }
@@ -58,37 +60,51 @@ impl<D: Disk> Opened<D> {
             let db = self.files.database_path();
             return Err(Error::LostLog { wal_dir: wal_dir.clone(), db, applied });
         }
-        let snapshot_records = wal::valid_snapshots(disk, wal_dir)?;
+        // The newest `.snap` file usually names the newest record. A database that has reached it
+        // needs no older segment.
+        let newest_file = self.snapshotter.newest_id().filter(|id| id.index <= applied);
+        let (snapshot_records, reading) =
+            match newest_file.and_then(|id| Reading::at_newest(disk, wal_dir, id)) {
+                Some((snapshot_records, reading)) => (snapshot_records, Some(reading)),
+                None => (wal::valid_snapshots(disk, wal_dir)?, None),
+            };
         let snapshot_record = snapshot_records.last().cloned().unwrap_or_default();
         let began_empty = began_empty(&self.files, &snapshot_records);
-        let inspection = |catch_up| {
-            Ok(Some(Inspection { snapshot_record: snapshot_record.clone(), catch_up, began_empty }))
+        let inspection = |reading, catch_up| {
+            let snapshot_record = snapshot_record.clone();
+            Ok(Some(Inspection { snapshot_record, reading, catch_up, began_empty }))
         };
         let is_older = match newer_database(&self.backend, &self.snapshotter, &snapshot_record) {
-            Ok(Some(path)) => return inspection(CatchUp::Install(path)),
+            Ok(Some(path)) => {
+                return inspection(Reading::new(&snapshot_record), CatchUp::Install(path));
+            }
             Ok(None) => false,
             Err(wal::Error::NoDbSnapshot) => true,
             Err(error) => return Err(error.into()),
         };
         let database = describe_database(&self.backend)?;
-        let replay = wal::open_for_read(disk, wal_dir, &snapshot_record)?;
-        if database.is_restored_over(&self.files, &snapshot_record, &replay) {
+        let reading = match reading {
+            Some(reading) => reading,
+            None => Reading::at(disk, wal_dir, &snapshot_record)?,
+        };
+        let replay = reading.replay();
+        if database.is_restored_over(&self.files, &snapshot_record, replay) {
             return Err(Error::Foreign(Mismatch::Restored));
         }
         if !is_older {
-            if let Some(mismatch) = database.mismatch(disk, wal_dir, &snapshot_records, &replay) {
+            if let Some(mismatch) = database.mismatch(disk, wal_dir, &snapshot_records, replay) {
                 return Err(Error::Foreign(mismatch));
             }
             let last = replay.entries.last().map_or(snapshot_record.index, |entry| entry.index);
             if applied > last {
                 return Err(Error::DatabaseAhead { wal_dir: wal_dir.clone(), applied, last });
             }
-            return inspection(CatchUp::NotNeeded);
+            return inspection(reading, CatchUp::NotNeeded);
         }
         let behind_error =
             |reason| Error::DatabaseBehind { applied, snapshot: snapshot_record.index, reason };
-        match database.check_stale(disk, wal_dir, &snapshot_records, &replay)? {
-            StaleDatabase::Replayable(entries) => inspection(CatchUp::Replay(entries)),
+        match database.check_stale(disk, wal_dir, &snapshot_records, replay)? {
+            StaleDatabase::Replayable(entries) => inspection(reading, CatchUp::Replay(entries)),
             StaleDatabase::Foreign(mismatch) => Err(Error::Foreign(mismatch)),
             StaleDatabase::Gap => Err(behind_error("the WAL lacks entries in between")),
             StaleDatabase::Unproven => {

@@ -54,12 +54,11 @@ impl<D: Disk> Opened<D> {
         inspection: Inspection,
         options: apply::Options,
     ) -> Result<Option<State>, Error> {
-        let Inspection { snapshot_record, catch_up, began_empty } = inspection;
+        let Inspection { snapshot_record, reading, catch_up, began_empty } = inspection;
         let disk = self.files.disk.clone();
         // Opening fsyncs the WAL. A killed process may have left the record unsynced, and the
         // database must not get ahead of it.
-        let (wal, replay) =
-            Wal::open(disk, &self.files.wal_dir, &snapshot_record, self.options.log)?;
+        let (wal, replay) = Wal::open_after(disk, &self.files.wal_dir, reading, self.options.log)?;
         match catch_up {
             CatchUp::NotNeeded => {}
             CatchUp::Install(path) => {

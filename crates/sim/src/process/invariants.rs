@@ -6,6 +6,7 @@ use backend::Bucket;
 use crc32c::crc32c_append;
 use platform::{MemDisk, Survival};
 use replica::invariants::{Directory, Finding, check_directory, check_records_from};
+use wal::snap::Snapshotter;
 
 use super::Process;
 use crate::observer::Observer;
@@ -59,11 +60,22 @@ impl CheckedRecords {
 /// Checks the files at startup. It reads a copy, because the disk counts the reads that fail.
 pub(super) fn in_directory(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) -> Vec<Finding> {
     let disk = &disk.crashed_with(Survival::All, |_| 0);
+    check_newest_snapshot(disk, snap_dir, wal_dir);
     let Ok(file) = bolt::open_read_only(disk, &snap_dir.join("db")) else { return Vec::new() };
     let mut findings = check_directory(&Directory { disk, snap_dir, wal_dir }, &file);
     findings.retain(|finding| !matches!(finding, Finding::Unreadable(_)));
     findings.extend(CheckedRecords::default().check(&file));
     findings
+}
+
+/// Checks that a start from the newest `.snap` file chooses the record that all segments lead to.
+fn check_newest_snapshot(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) {
+    if let Some(id) = Snapshotter::new(disk.clone(), snap_dir).newest_id()
+        && let Some((newest, _)) = wal::Reading::at_newest(disk, wal_dir, id)
+        && let Ok(all) = wal::valid_snapshots(disk, wal_dir)
+    {
+        assert!(all.ends_with(&newest), "the snapshots {all:?} do not end with {newest:?}");
+    }
 }
 
 impl Process {

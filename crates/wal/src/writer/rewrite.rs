@@ -21,7 +21,7 @@ impl<D: Disk> Wal<D> {
     pub fn remove_uncommitted_snapshots(&mut self) -> Result<(), Error> {
         self.poison_on_error(|wal| {
             wal.flush()?;
-            let (snapshots, _) = replay::recorded_snapshots(&wal.disk, &wal.dir)?;
+            let snapshots = replay::recorded_snapshots(&wal.disk, &wal.dir)?.all;
             if snapshots.iter().all(|snapshot| snapshot.record.index <= wal.snapshot_index) {
                 return Ok(());
             }

@@ -5,6 +5,7 @@ mod crash;
 mod example;
 mod format;
 mod lookup;
+mod reading;
 mod snap;
 mod support;
 mod survey;

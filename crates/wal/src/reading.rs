@@ -1,0 +1,104 @@
+//! Reads a WAL once, both to inspect it and to open it.
+
+use std::path::Path;
+
+use platform::{Disk, File};
+use raft::EntryId;
+
+use crate::decoder::{Decoder, SegmentSource};
+use crate::names::{self, SegmentName};
+use crate::replay::{self, Replayer};
+use crate::{Error, Replay, SnapshotRecord};
+
+/// The contents of a WAL after a snapshot, and the position at which they end.
+/// [`Wal::open_after`](crate::Wal::open_after) continues from there.
+#[derive(Debug)]
+pub struct Reading {
+    pub(crate) start_snapshot: SnapshotRecord,
+    pub(crate) replayer: Replayer,
+    /// The segments that were read.
+    names: Vec<SegmentName>,
+    /// The end of the last valid record in the last of them.
+    pub(crate) offset: u64,
+    /// The checksum up to there.
+    pub(crate) crc: u32,
+}
+
+impl Reading {
+    /// One that has read nothing yet.
+    #[must_use]
+    pub fn new(start_snapshot: &SnapshotRecord) -> Self {
+        Self {
+            start_snapshot: start_snapshot.clone(),
+            replayer: Replayer::default(),
+            names: Vec::new(),
+            offset: 0,
+            crc: 0,
+        }
+    }
+
+    /// Reads like [`open_for_read`](crate::open_for_read).
+    ///
+    /// # Errors
+    /// As [`Wal::open`](crate::Wal::open).
+    pub fn at<D: Disk>(
+        disk: &D,
+        dir: &Path,
+        start_snapshot: &SnapshotRecord,
+    ) -> Result<Self, Error> {
+        let names = names::segments_from(disk, dir, start_snapshot.index)?;
+        let files = replay::open_files(disk, dir, &names)?;
+        Self::new(start_snapshot).read_to_end(dir, replay::sources(&files))
+    }
+
+    /// Reads from the snapshot that is presumably the newest, and no older segment. Returns the
+    /// [valid snapshots](crate::valid_snapshots) in these segments, which end with that one, and
+    /// the contents after it.
+    ///
+    /// Returns `None` if it is not the newest or the WAL cannot be read, and also while the WAL has
+    /// its first segment, whose records tell how the cluster began.
+    pub fn at_newest<D: Disk>(
+        disk: &D,
+        dir: &Path,
+        snapshot: EntryId,
+    ) -> Option<(Vec<SnapshotRecord>, Self)> {
+        if names::newest_segments(disk, dir).ok()?.iter().any(|segment| segment.index == 0) {
+            return None;
+        }
+        let EntryId { term, index } = snapshot;
+        let reading =
+            Self::at(disk, dir, &SnapshotRecord { index, term, conf_state: None }).ok()?;
+        // Each segment repeats the hard state, and only later records can abandon a snapshot. So
+        // the older segments would not change this result.
+        let records = reading.replayer.snapshots.continued();
+        let is_newest = records.last().is_some_and(|last| last.index == index);
+        is_newest.then_some((records, reading))
+    }
+
+    /// The contents after the snapshot.
+    #[must_use]
+    pub fn replay(&self) -> &Replay {
+        &self.replayer.replay
+    }
+
+    /// Reads what is left of `sources`, which begin with the segment of the snapshot. It starts
+    /// over unless they are the segments that it has read.
+    pub(crate) fn read_to_end<F: File>(
+        mut self,
+        dir: &Path,
+        mut sources: Vec<SegmentSource<'_, F>>,
+    ) -> Result<Self, Error> {
+        let names: Vec<_> = sources.iter().map(|source| source.name).collect();
+        let tail = sources.pop_if(|tail| names == self.names && tail.len >= self.offset);
+        let mut decoder = if let Some(tail) = tail {
+            let mut decoder = Decoder::new(dir, vec![tail]);
+            decoder.resume(self.offset, self.crc);
+            decoder
+        } else {
+            self.replayer = Replayer::default();
+            Decoder::new(dir, sources)
+        };
+        self.replayer.read(&mut decoder, &self.start_snapshot)?;
+        Ok(Self { names, offset: decoder.offset(), crc: decoder.crc(), ..self })
+    }
+}
