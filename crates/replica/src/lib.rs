@@ -37,6 +37,7 @@ mod pairing;
 mod reads;
 pub mod relay;
 mod replica;
+mod retention;
 mod slow_leader;
 pub mod standby;
 mod term_start;
@@ -55,6 +56,7 @@ pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,
 };
+pub use retention::{Purged, Retention};
 pub use term_start::TermStart;
 pub use time_limits::TimeLimits;
 

@@ -36,8 +36,6 @@ pub(crate) struct LogCache {
     /// The sum over `eviction_groups`.
     bytes: usize,
     bytes_max: usize,
-    /// The memory of all entries that have been committed since startup.
-    committed_bytes: u64,
     term_start: TermStart,
     /// What has been read for each follower; `None` while a lookup is in flight.
     wal_chunks: BTreeMap<u64, Option<Excerpt>>,
@@ -61,7 +59,6 @@ impl LogCache {
             eviction_groups: VecDeque::new(),
             bytes: 0,
             bytes_max,
-            committed_bytes: 0,
             term_start: TermStart::default(),
             wal_chunks: BTreeMap::new(),
         }
@@ -75,8 +72,9 @@ impl LogCache {
         self.hard_state = hard_state;
     }
 
-    pub(crate) fn committed_bytes(&self) -> u64 {
-        self.committed_bytes
+    /// The index of the last snapshot.
+    pub(crate) fn snapshot_index(&self) -> u64 {
+        self.snapshot.metadata.index
     }
 
     pub(crate) fn term_start(&self) -> TermStart {
@@ -119,7 +117,6 @@ impl LogCache {
             }
             let bytes = size_of::<Entry>() + entry.data.len();
             self.bytes += bytes;
-            self.committed_bytes += bytes as u64;
             match self.eviction_groups.back_mut() {
                 Some(group) if group.bytes < self.bytes_max / EVICTION_GROUPS => {
                     *group = EvictionGroup { last_index: entry.index, bytes: group.bytes + bytes };

@@ -53,9 +53,9 @@ impl<D: Disk> LogWriter<D> {
     ///
     /// # Errors
     /// As [`LogWriter::append`].
-    pub fn save_snapshot(&mut self, snapshot: &Snapshot, keep_from: u64) -> Result<(), wal::Error> {
+    pub fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), wal::Error> {
         self.record_snapshot(snapshot)?;
-        self.log.release(keep_from);
+        self.log.release(snapshot.metadata.index);
         self.snapshotter.release_dbs(snapshot.metadata.index).map(drop)
     }
 

@@ -181,13 +181,9 @@ pub enum Effect {
         is_leader: bool,
     },
     /// Save a snapshot as a `.snap` file, then record it in the WAL, then release older segments.
-    SaveSnapshot {
-        /// The snapshot.
-        snapshot: raft::Snapshot,
-        /// The segments with the entries from this index on must stay. It is at most that of the
-        /// snapshot.
-        keep_from: u64,
-    },
+    SaveSnapshot(raft::Snapshot),
+    /// Purge the WAL with this retention from now on.
+    Retain(crate::Retention),
     /// Read entries from the WAL segments, without holding up writes. [`Event::LogRead`] must
     /// follow.
     ReadLog {

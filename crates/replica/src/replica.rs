@@ -28,6 +28,7 @@ use crate::links::Links;
 use crate::log_cache::LogCache;
 use crate::message::{Effect, Event, Proposal};
 use crate::reads::Reads;
+use crate::retention::{Receivers, Retention};
 use crate::wal_writes::PendingWalWrites;
 
 use back_pressure::FORWARDED_PROPOSAL_ID;
@@ -80,16 +81,9 @@ pub struct Replica {
     last_conf_change_index: u64,
     /// Index of the last snapshot that apply was asked to install.
     installed_snapshot_index: u64,
-    /// The number of snapshots being sent to other members. The log is not compacted meanwhile, so
-    /// that the receivers find the entries that follow their snapshot.
-    snapshots_in_flight: usize,
-    /// The last index of the log when the first of them was begun.
-    snapshots_start_index: u64,
-    /// [`LogCache::committed_bytes`] at that time.
-    snapshots_start_bytes: u64,
-    /// The log is not compacted by snapshots before this index, because a receiver is still
-    /// catching up.
-    keep_log_until: u64,
+    receivers: Receivers,
+    /// The last [`Effect::Retain`].
+    retention: Retention,
     leadership: Leadership,
     placement: Placement,
     links: Links,
@@ -158,6 +152,7 @@ impl Replica {
             || self.reads.are_waiting()
             || !self.wal_writes.is_idle()
             || self.former_leader_ticks > 0
+            || !self.retention.is_empty()
             || self.leases.as_ref().is_some_and(|leases| leases.needs_ticks())
     }
 
@@ -215,6 +210,7 @@ impl Replica {
                 self.campaign_if_due();
                 self.tick_links(out);
                 self.tick_placement(out);
+                self.update_retention(self.options.tick, out);
             }
             Event::Propose(proposals) => self.queue_proposals(proposals, out),
             Event::Read { id } => self.reads.request(id),
@@ -407,11 +403,8 @@ impl Replica {
                 out.push(Effect::Apply(message.entries));
             }
             _ if message.msg_type == MessageType::Snap => {
-                if self.snapshots_in_flight == 0 {
-                    self.snapshots_start_index = self.node.storage().last_index();
-                    self.snapshots_start_bytes = self.node.storage().committed_bytes();
-                }
-                self.snapshots_in_flight += 1;
+                let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
+                self.receivers.insert(message.to, index);
                 out.push(Effect::SendSnapshot(message));
             }
             _ if message.msg_type == MessageType::HeartbeatResp => {

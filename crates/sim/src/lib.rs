@@ -20,6 +20,7 @@
 
 pub mod backups;
 pub mod bottlenecks;
+pub mod catch_up;
 pub mod check;
 pub mod clients;
 pub mod corruption;

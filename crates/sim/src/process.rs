@@ -121,8 +121,7 @@ pub struct Leadership {
 #[derive(Debug)]
 enum DiskInput {
     Persist(Persist),
-    /// Includes the index from which WAL segments are retained.
-    SaveSnapshot(raft::Snapshot, u64),
+    SaveSnapshot(raft::Snapshot),
     /// Includes the follower's ID. The server reads on another thread; here the read is queued with
     /// the other disk inputs.
     ReadLog(u64, wal::Lookup),
@@ -181,6 +180,7 @@ pub struct Process {
     pub origin: Option<replica::origin::Origin>,
     log: LogWriter<GuardedDisk>,
     wal_dir: PathBuf,
+    retention: replica::Retention,
     pub(crate) disk: MemDisk,
     committer: Committer<GuardedDisk>,
     disk_guard: DiskGuard,

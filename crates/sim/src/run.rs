@@ -146,6 +146,11 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if crate::housekeeping::has_scenario(seed) && report.violations.is_empty() {
         report.append_with_counts(crate::housekeeping::run(seed, options));
     }
+    if let Some(scenario) = crate::catch_up::Scenario::of_seed(seed)
+        && report.violations.is_empty()
+    {
+        report.append_with_counts(scenario.run(seed, options));
+    }
     if let Some(scenario) = crate::bottlenecks::Scenario::of_seed(seed)
         && report.violations.is_empty()
     {

@@ -51,4 +51,6 @@ pub use reading::Reading;
 pub use record::{Metadata, SnapshotRecord};
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
 pub use survey::Survey;
+#[doc(hidden)]
+pub use writer::purge_while;
 pub use writer::{Options, PREPARED_NAMES, SEGMENT_BYTES, Wal, purge, purge_oldest};

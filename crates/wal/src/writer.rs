@@ -2,6 +2,7 @@
 
 mod rewrite;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use known_bugs::known_bug;
@@ -638,13 +639,34 @@ fn copy_file<D: Disk>(
 /// # Errors
 /// If the disk fails.
 pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, Error> {
+    purge_while(disk, dir, keep, |_, _| true)
+}
+
+/// Like [`purge`], but also stops at a segment for which `may_remove` returns false. It gets the
+/// indexes for which a [`Lookup`](crate::Lookup) begins at that segment, and the number of segments
+/// beyond `keep`.
+///
+/// # Errors
+/// If the disk fails.
+pub fn purge_while<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    keep: usize,
+    mut may_remove: impl FnMut(Range<u64>, usize) -> bool,
+) -> Result<Vec<String>, Error> {
     let names = disk.list(dir).context("list", dir)?;
     let segments: Vec<String> =
         names.iter().filter(|name| name.ends_with(".wal")).cloned().collect();
+    let first_indexes: Vec<u64> = segments
+        .iter()
+        .map(|name| SegmentName::parse(name).map_or(u64::MAX, |name| name.index))
+        .collect();
     let excess = segments.len().saturating_sub(keep);
     let mut removed = Vec::new();
-    for name in segments.into_iter().take(excess) {
-        if !remove_released(disk, &dir.join(&name))? {
+    for (position, name) in segments.into_iter().take(excess).enumerate() {
+        let end = first_indexes[position + 1..].iter().copied().min().unwrap_or(u64::MAX);
+        let is_allowed = || may_remove(first_indexes[position]..end, excess - position);
+        if !remove_released(disk, &dir.join(&name), is_allowed)? {
             break;
         }
         removed.push(name);
@@ -667,18 +689,22 @@ pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, 
 pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, snapshot_index: u64) -> Result<bool, Error> {
     match names::segments(disk, dir)?[..] {
         [oldest, next, ..] if next.index < snapshot_index => {
-            remove_released(disk, &dir.join(oldest.to_string()))
+            remove_released(disk, &dir.join(oldest.to_string()), || true)
         }
         _ => Ok(false),
     }
 }
 
-/// Removes a segment unless it is locked. Returns whether it did.
-fn remove_released<D: Disk>(disk: &D, path: &Path) -> Result<bool, Error> {
+/// Removes a segment if it is not locked and `is_allowed` agrees. Returns whether it did.
+fn remove_released<D: Disk>(
+    disk: &D,
+    path: &Path,
+    is_allowed: impl FnOnce() -> bool,
+) -> Result<bool, Error> {
     let file = disk.open(path, Open::ReadWrite).context("open", path)?;
-    let is_released = file.try_lock().context("lock", path)?;
-    if is_released {
+    let is_removable = file.try_lock().context("lock", path)? && is_allowed();
+    if is_removable {
         disk.remove(path).context("remove", path)?;
     }
-    Ok(is_released)
+    Ok(is_removable)
 }

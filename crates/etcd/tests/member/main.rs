@@ -4,6 +4,7 @@ mod activity;
 mod advice;
 mod auth;
 mod auto_free;
+mod catch_up;
 mod causes;
 mod checksums;
 mod corruption;

@@ -226,7 +226,7 @@ impl Replica {
         } else {
             self.placement.clear_leader_state();
             // Only a leader tracks the snapshots that it sends.
-            self.snapshots_in_flight = 0;
+            self.receivers.clear();
         }
         out.push(Effect::LeaderChanged { term, leader, is_leader });
     }

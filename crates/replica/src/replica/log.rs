@@ -1,14 +1,12 @@
 //! Persistence and compaction of the Raft log.
 
+use std::time::Duration;
+
 use known_bugs::known_bug;
-use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus, Storage};
+use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus};
 
 use super::Replica;
 use crate::message::{Effect, Persist};
-
-/// The WAL segments are kept for the receiver of a snapshot until entries of this many bytes have
-/// followed it. A receiver that needs more gets another snapshot.
-const RECEIVER_BYTES_MAX: u64 = 4 << 30;
 
 /// The disk's acknowledgement of an append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -123,47 +121,38 @@ impl Replica {
         });
     }
 
-    /// The receiver of a snapshot needs all entries that were appended during the transfer. They
-    /// are kept until it has them, or until twice as many have followed. Otherwise a long transfer
-    /// would only lead to the next one.
     pub(super) fn handle_snapshot_sent(&mut self, to: u64, status: SnapshotStatus) {
-        if status == SnapshotStatus::Finish && self.snapshots_in_flight > 0 {
-            let last = self.node.storage().last_index();
-            let backlog = last.saturating_sub(self.snapshots_start_index);
-            self.keep_log_until = self.keep_log_until.max(last + 2 * backlog);
+        if status == SnapshotStatus::Failure {
+            self.receivers.remove(to);
         }
-        self.snapshots_in_flight = self.snapshots_in_flight.saturating_sub(1);
         self.node.report_snapshot(to, status);
     }
 
+    /// Reports what the receivers of snapshots need from the WAL, if that has changed.
+    pub(super) fn update_retention(&mut self, elapsed: Duration, out: &mut Vec<Effect>) {
+        self.receivers.update(&self.node, elapsed);
+        let retention = self.receivers.retention();
+        if retention != self.retention {
+            self.retention = retention.clone();
+            out.push(Effect::Retain(retention));
+        }
+    }
+
     /// Requests that a snapshot be saved, and compacts the Raft log. Some entries before the
-    /// snapshot stay for followers that are only slightly behind. Does nothing if a newer snapshot
-    /// from the leader has replaced this one.
+    /// snapshot stay for followers that are only slightly behind, and all that the receiver of a
+    /// snapshot needs. Does nothing if a newer snapshot from the leader has replaced this one.
     pub(super) fn compact_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
         let index = snapshot.metadata.index;
-        // On a full disk, the entries that would end the wait for a receiver may never come.
-        let mut has_lagging_follower = false;
-        self.node.with_progress(|id, progress| {
-            has_lagging_follower |= id != self.options.id && progress.match_index < index
-        });
-        if !has_lagging_follower || self.leadership.leader != Some(self.options.id) {
-            self.keep_log_until = 0;
-        }
-        let log = self.node.storage_mut();
-        if !log.set_snapshot(&snapshot) {
+        if !self.node.storage_mut().set_snapshot(&snapshot) {
             return;
         }
         if let Some(backlog) = &mut self.backlog {
             backlog.compact(index);
         }
-        let has_receiver = (self.snapshots_in_flight > 0 || index < self.keep_log_until)
-            && log.committed_bytes() - self.snapshots_start_bytes <= RECEIVER_BYTES_MAX;
-        let keep_from = if has_receiver {
-            log.first_index().min(index)
-        } else {
-            log.compact(index.saturating_sub(self.options.catchup_entries));
-            index
-        };
-        out.push(Effect::SaveSnapshot { snapshot, keep_from });
+        // The disk thread must know of a new receiver before it releases any segment.
+        self.update_retention(Duration::ZERO, out);
+        let compacted = index.saturating_sub(self.options.catchup_entries);
+        self.node.storage_mut().compact(compacted.min(self.receivers.compaction_limit()));
+        out.push(Effect::SaveSnapshot(snapshot));
     }
 }

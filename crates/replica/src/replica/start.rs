@@ -16,6 +16,7 @@ use crate::held_appends::HeldAppends;
 use crate::links::Links;
 use crate::log_cache::LogCache;
 use crate::reads::Reads;
+use crate::retention::{Receivers, Retention};
 use crate::wal_writes::PendingWalWrites;
 
 /// The maximum size of a message to a peer in bytes, as in etcd.
@@ -187,10 +188,8 @@ impl Replica {
             applied,
             last_conf_change_index,
             installed_snapshot_index: 0,
-            snapshots_in_flight: 0,
-            snapshots_start_index: 0,
-            snapshots_start_bytes: 0,
-            keep_log_until: 0,
+            receivers: Receivers::default(),
+            retention: Retention::default(),
             leadership: Leadership::default(),
             placement: Placement::default(),
             committed: 0,

@@ -10,3 +10,4 @@ mod pairing;
 mod replay;
 mod scripts;
 mod standby;
+mod wal_reads;

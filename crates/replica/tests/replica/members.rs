@@ -9,6 +9,7 @@ mod forwarding;
 mod leases;
 mod messages;
 mod placement;
+mod retention;
 mod ticks;
 
 use std::time::Duration;
@@ -476,54 +477,6 @@ fn a_change_of_the_members_waits_for_a_leader() {
     assert!(effects.iter().any(is_rejected), "{effects:?}");
 }
 
-#[test]
-fn a_leader_keeps_its_log_while_the_receiver_of_a_snapshot_catches_up() {
-    let mut replica = leader(7);
-    let mut last = 2;
-    // Commits ten entries with member 2, takes a snapshot, and describes the log.
-    let mut write_ten = |replica: &mut Replica| {
-        last += 10;
-        for event in [
-            Event::ProposeAsLeader { term: 2, data: vec![Bytes::from_static(b"x"); 10] },
-            Event::Peer(Message { index: last, ..from(2, MessageType::AppResp, 2) }),
-            snapshot_at(last),
-        ] {
-            let effects = step(replica, event);
-            settle(replica, effects);
-        }
-        replica.describe()
-    };
-    assert!(write_ten(&mut replica).contains("log 8..=12"));
-    let effects = step(&mut replica, Event::Peer(from(3, MessageType::HeartbeatResp, 2)));
-    assert!(effects.iter().any(|effect| matches!(effect, Effect::SendSnapshot(_))), "{effects:?}");
-    assert!(write_ten(&mut replica).contains("log 8..=22"));
-    step(&mut replica, Event::SnapshotSent { to: 3, status: raft::SnapshotStatus::Finish });
-    assert!(write_ten(&mut replica).contains("log 8..=32"));
-    assert!(write_ten(&mut replica).contains("log 38..=42"));
-}
-
-#[test]
-fn a_leader_keeps_no_log_for_a_receiver_that_has_caught_up() {
-    let mut replica = leader(7);
-    let ten = || Event::ProposeAsLeader { term: 2, data: vec![Bytes::from_static(b"x"); 10] };
-    let stored = |id, index| Event::Peer(Message { index, ..from(id, MessageType::AppResp, 2) });
-    for event in [
-        ten(),
-        stored(2, 12),
-        snapshot_at(12),
-        Event::Peer(from(3, MessageType::HeartbeatResp, 2)),
-        ten(),
-        stored(2, 22),
-        Event::SnapshotSent { to: 3, status: raft::SnapshotStatus::Finish },
-        stored(3, 22),
-        snapshot_at(22),
-    ] {
-        let effects = step(&mut replica, event);
-        settle(&mut replica, effects);
-    }
-    assert!(replica.describe().contains("log 18..=22"), "{}", replica.describe());
-}
-
 /// The report that everything up to `index` is applied and in the database's file.
 fn snapshot_at(index: u64) -> Event {
     let conf_state = ConfState::from_voters(vec![1, 2, 3]);
@@ -676,28 +629,6 @@ fn a_leader_holds_proposals_in_order_while_its_database_is_behind() {
     // Only the proposal of another member is left, and no client of this one waits for it.
     let effects = step(&mut replica, Event::Stop);
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Refused(..))), "{effects:?}");
-}
-
-#[test]
-fn a_leader_keeps_a_bounded_log_for_the_receiver_of_a_snapshot() {
-    let mut replica = leader(7);
-    // These pages are never touched.
-    let data = Bytes::from(vec![0; 256 << 20]);
-    let mut pinned = 0;
-    for index in 3..=40 {
-        for event in [
-            Event::ProposeAsLeader { term: 2, data: vec![data.clone()] },
-            Event::Peer(Message { index, ..from(2, MessageType::AppResp, 2) }),
-            snapshot_at(index),
-            Event::Peer(from(3, MessageType::HeartbeatResp, 2)),
-        ] {
-            let effects = step(&mut replica, event);
-            let pins = |effect: &Effect| matches!(effect, Effect::SaveSnapshot { keep_from, .. } if *keep_from < index);
-            pinned += usize::from(settle(&mut replica, effects).iter().any(pins));
-        }
-    }
-    assert!((15..=16).contains(&pinned), "{pinned} entries, and 16 have 4 GiB");
-    assert!(replica.describe().contains("log 36..=40"), "{}", replica.describe());
 }
 
 #[test]

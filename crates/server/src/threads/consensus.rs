@@ -413,10 +413,11 @@ impl<C: Clock> Consensus<C> {
                     .add(persist, |batch| drop(self.disk.send(DiskInput::Persist(batch))));
             }
             Effect::ReadLog { follower, lookup } => self.log_reader.read(follower, lookup),
-            Effect::SaveSnapshot { snapshot, keep_from } => {
+            Effect::SaveSnapshot(snapshot) => {
                 self.flush_pending_appends();
-                drop(self.disk.send(DiskInput::SaveSnapshot { snapshot, keep_from }));
+                drop(self.disk.send(DiskInput::SaveSnapshot(snapshot)));
             }
+            Effect::Retain(retention) => drop(self.disk.send(DiskInput::Retain(retention))),
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
             Effect::Send(message) => self.outgoing_messages.push(message),
             Effect::Probe(to) => self.link_prober.probe(&self.peers.transport, to),

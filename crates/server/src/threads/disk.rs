@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use metrics::Metrics;
 use platform::{Clock, Disk, Layered, OsClock};
-use replica::{Event, LogStep, LogWriter, Persist};
+use replica::{Event, LogStep, LogWriter, Persist, Purged, Retention};
 use rpc::SharedTask;
 use tokio::sync::mpsc::error::TrySendError;
 use tracing::{info, warn};
-use wal::SnapshotRecord;
 use wal::snap::Snapshotter;
+use wal::{SEGMENT_BYTES, SnapshotRecord};
 
 use super::reclaim::Reclaimer;
 use crate::LaunchError;
@@ -31,14 +31,19 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// How often old files are purged, as in etcd.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval while the WAL is retained for the receiver of a snapshot, and so may outgrow the
+/// disk, or while a purge is unfinished.
+const SHORT_PURGE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The thread's inputs, which it handles in order.
 #[derive(Debug)]
 pub(crate) enum DiskInput {
     /// Append to the WAL.
     Persist(Persist),
-    /// Save a snapshot file, record it, and release the segments before an index.
-    SaveSnapshot { snapshot: raft::Snapshot, keep_from: u64 },
+    /// Save a snapshot file, record it, and release the segments before it.
+    SaveSnapshot(raft::Snapshot),
+    /// Purge with this retention from now on.
+    Retain(Retention),
 }
 
 /// Starts the thread and returns its queue. The thread closes the WAL and exits once consensus has
@@ -59,6 +64,8 @@ pub(crate) fn start<D: Disk>(
             &shared.config.data_dir().join("member/snap"),
         ),
         postponed_snapshot: None,
+        retention: Retention::default(),
+        purge_at: shared.clock.monotonic() + PURGE_INTERVAL,
         meter: disk.layer().meter(),
         disk: Layered::new(disk, reclaimer.clone()),
         writer,
@@ -75,12 +82,6 @@ pub(crate) fn start<D: Disk>(
     Ok((queue, start_thread("disk", move || thread.run())?))
 }
 
-/// A local snapshot that could not be saved for lack of disk space.
-struct PostponedSnapshot {
-    snapshot: raft::Snapshot,
-    keep_from: u64,
-}
-
 struct DiskThread<D: Disk, C> {
     /// The disk on which old segments are removed.
     disk: Layered<D, Reclaimer>,
@@ -89,7 +90,10 @@ struct DiskThread<D: Disk, C> {
     /// Saves the member's own snapshots. It does not wait for space, which would hold up appends to
     /// a preallocated segment.
     local_snapshotter: Snapshotter<MeteredDisk<SystemDisk, OsClock>>,
-    postponed_snapshot: Option<PostponedSnapshot>,
+    /// A local snapshot that could not be saved for lack of disk space.
+    postponed_snapshot: Option<raft::Snapshot>,
+    retention: Retention,
+    purge_at: Duration,
     guard: DiskGuard,
     wal_dir: PathBuf,
     max_wals: usize,
@@ -103,18 +107,16 @@ struct DiskThread<D: Disk, C> {
 
 impl<D: Disk, C: Clock> DiskThread<D, C> {
     fn run(mut self) {
-        let mut purge_at = self.clock.monotonic() + PURGE_INTERVAL;
         let mut batch = Vec::new();
         self.guard.set_snapshot_index(self.writer.log.snapshot_index());
         self.defer_preallocation();
         loop {
-            match receive_before(&self.inputs, purge_at, self.clock.monotonic()) {
+            match receive_before(&self.inputs, self.purge_at, self.clock.monotonic()) {
                 Ok(input) => batch.push(input),
                 Err(RecvTimeoutError::Timeout) => {
                     self.retry_snapshot();
                     self.guard.set_snapshot_index(self.writer.log.snapshot_index());
                     self.purge();
-                    purge_at = self.clock.monotonic() + PURGE_INTERVAL;
                     continue;
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -158,9 +160,14 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                         self.append(std::mem::replace(&mut merged, unmergeable));
                     }
                 }
-                DiskInput::SaveSnapshot { snapshot, keep_from } => {
+                DiskInput::SaveSnapshot(snapshot) => {
                     self.append(std::mem::take(&mut merged));
-                    self.save_snapshot(snapshot, keep_from);
+                    self.save_snapshot(snapshot);
+                }
+                DiskInput::Retain(retention) => {
+                    self.retention = retention;
+                    let soon = self.clock.monotonic() + SHORT_PURGE_INTERVAL;
+                    self.purge_at = self.purge_at.min(soon);
                 }
             }
         }
@@ -234,21 +241,21 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     }
 
     fn retry_snapshot(&mut self) {
-        if let Some(PostponedSnapshot { snapshot, keep_from }) = self.postponed_snapshot.take() {
-            self.save_snapshot(snapshot, keep_from);
+        if let Some(snapshot) = self.postponed_snapshot.take() {
+            self.save_snapshot(snapshot);
         }
     }
 
     /// Saves the file first and then its record, because a record without a file could not be
     /// opened.
-    fn save_snapshot(&mut self, snapshot: raft::Snapshot, keep_from: u64) {
+    fn save_snapshot(&mut self, snapshot: raft::Snapshot) {
         let started_at = self.clock.monotonic();
         self.meter.take();
         match self.local_snapshotter.save(&snapshot) {
             Ok(()) => self.postponed_snapshot = None,
             // Until it is saved, the WAL keeps the entries that it covers.
             Err(err) if err.is_disk_full() && self.guard.is_enabled() => {
-                self.postponed_snapshot = Some(PostponedSnapshot { snapshot, keep_from });
+                self.postponed_snapshot = Some(snapshot);
                 return;
             }
             Err(err) => fail("failed to save snapshot", &err),
@@ -268,18 +275,35 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         if let Err(err) = self.writer.log.save_snapshot(&record) {
             fail("failed to record snapshot", &err);
         }
-        self.writer.log.release(keep_from);
+        self.writer.log.release(metadata.index);
         self.meter.take();
         let seconds = (self.clock.monotonic() - started_at).as_secs_f64();
         self.metrics.debugging_snap_save_total_duration_seconds.observe(seconds);
         info!("snapshot-index" = metadata.index, "saved snapshot to disk");
     }
 
-    fn purge(&self) {
-        let purged_wals = match self.max_wals {
-            0 => Ok(Vec::new()),
-            keep => wal::purge(&self.disk, &self.wal_dir, keep),
+    /// Purges, and schedules the next purge.
+    fn purge(&mut self) {
+        let free_bytes = self.disk.free_bytes(&self.wal_dir);
+        let purged = match self.max_wals {
+            0 => Ok(Purged::default()),
+            keep => {
+                self.retention.purge(&self.disk, &self.wal_dir, keep, SEGMENT_BYTES, free_bytes)
+            }
         };
+        let has_more = purged.as_ref().is_ok_and(|purged| purged.has_more);
+        let is_urgent = has_more || !self.retention.is_empty();
+        let interval = if is_urgent { SHORT_PURGE_INTERVAL } else { PURGE_INTERVAL };
+        self.purge_at = self.clock.monotonic() + interval;
+        for id in purged.iter().flat_map(|purged| &purged.given_up) {
+            warn!(
+                "remote-peer-id" = cluster::hex(*id),
+                "free-bytes" = free_bytes,
+                advice = "if this repeats, enlarge the disk of the WAL, or write less until that member has caught up",
+                "too little disk space to keep the WAL for the receiver of a snapshot; it will need another one"
+            );
+        }
+        let purged_wals = purged.map(|purged| purged.names);
         let purged_snapshots = match self.max_snapshots {
             0 => Ok(Vec::new()),
             keep => {

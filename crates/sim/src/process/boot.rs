@@ -203,6 +203,7 @@ impl Process {
             origin,
             log: LogWriter { log, snapshotter },
             wal_dir,
+            retention: replica::Retention::default(),
             disk: disk.clone(),
             committer,
             disk_guard: guard,

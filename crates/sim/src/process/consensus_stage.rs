@@ -63,11 +63,12 @@ impl Process {
                 self.unpersisted_entries
                     .add(persist, |batch| self.disk_queue.push_back(DiskInput::Persist(batch)));
             }
-            Effect::SaveSnapshot { snapshot, keep_from } => {
+            Effect::SaveSnapshot(snapshot) => {
                 self.unpersisted_entries
                     .flush(|batch| self.disk_queue.push_back(DiskInput::Persist(batch)));
-                self.disk_queue.push_back(DiskInput::SaveSnapshot(snapshot, keep_from));
+                self.disk_queue.push_back(DiskInput::SaveSnapshot(snapshot));
             }
+            Effect::Retain(retention) => self.retention = retention,
             Effect::ReadLog { follower, lookup } => {
                 observer.wal_reads += 1;
                 self.disk_queue.push_back(DiskInput::ReadLog(follower, lookup));

@@ -19,7 +19,13 @@ impl Process {
     /// # Errors
     /// If the disk fails.
     pub fn purge(&mut self) -> Result<(), Exit> {
-        wal::purge(&self.disk, &self.wal_dir, self.settings.keep_files).map_err(disk_error)?;
+        let Self { disk, wal_dir, retention, settings, .. } = &*self;
+        let purge = || {
+            let unlimited = disk.capacity().is_none().then_some(u64::MAX);
+            let free_bytes = disk.free_bytes(wal_dir).or(unlimited);
+            retention.purge(disk, wal_dir, settings.keep_files, settings.segment_bytes, free_bytes)
+        };
+        while purge().map_err(disk_error)?.has_more {}
         let snapshot_index = self.log.log.snapshot_index();
         self.log.snapshotter.purge(self.settings.keep_files, snapshot_index).map_err(disk_error)?;
         Ok(())
@@ -85,7 +91,7 @@ impl Process {
                     None => continue,
                     Some(barrier) => Ok(barrier),
                 },
-                DiskInput::SaveSnapshot(snapshot, keep_from) => Err((snapshot, keep_from)),
+                DiskInput::SaveSnapshot(snapshot) => Err(snapshot),
                 DiskInput::ReadLog(follower, lookup) => {
                     let excerpt = lookup.read(&self.disk, &self.wal_dir).unwrap_or_default().into();
                     self.events.push_back(Event::LogRead {
@@ -100,9 +106,7 @@ impl Process {
             self.events.push_back(Event::Persisted(responses));
             match barrier {
                 Ok(persist) => merged = persist,
-                Err((snapshot, keep_from)) => {
-                    self.log.save_snapshot(&snapshot, keep_from).map_err(disk_error)?
-                }
+                Err(snapshot) => self.log.save_snapshot(&snapshot).map_err(disk_error)?,
             }
         }
         let responses = self.log.append(merged).map_err(disk_error)?;

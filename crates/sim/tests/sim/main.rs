@@ -1,6 +1,7 @@
 //! Short runs of each kind of simulation.
 
 mod bottlenecks;
+mod catch_up;
 mod crash;
 mod features;
 mod healing;

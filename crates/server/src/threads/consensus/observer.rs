@@ -61,7 +61,7 @@ impl Observer {
                 "incoming-leader-snapshot-term" = snapshot.metadata.term,
                 "applying snapshot"
             ),
-            Effect::SaveSnapshot { snapshot, .. } => info!(
+            Effect::SaveSnapshot(snapshot) => info!(
                 "local-member-id" = hex(self.state.member_id),
                 "local-member-applied-index" = self.state.applied.load(Ordering::Relaxed),
                 "local-member-snapshot-index" = snapshot.metadata.index,

@@ -1,0 +1,150 @@
+//! A learner that joins by a snapshot, and is held up while the leader fills several WAL segments.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+
+use api::etcdserverpb as pb;
+use testkit::etcd::{Launch, Server};
+use testkit::{PATIENCE, Port, Scratch, eventually};
+
+use crate::space::on_small_disk;
+
+const MB: usize = 1_000_000;
+
+/// Relays the peer connections of both members. From the first snapshot on, it passes only
+/// snapshots until it is opened.
+#[derive(Clone, Default)]
+struct Gate(Arc<(Mutex<GateState>, Condvar)>);
+
+#[derive(Default)]
+struct GateState {
+    snapshots: usize,
+    is_opened: bool,
+}
+
+impl Gate {
+    /// Returns a URL that leads to `port`.
+    fn relay_to(&self, port: &Port) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        let gate = self.clone();
+        let target = port.address();
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Ok(server) = TcpStream::connect(&target) else { continue };
+                let gate = gate.clone();
+                thread::spawn(move || gate.relay(&client, &server));
+            }
+        });
+        url
+    }
+
+    fn relay(&self, client: &TcpStream, server: &TcpStream) {
+        const SNAPSHOT: &[u8] = b"POST /raft/snapshot ";
+        let mut head = [0; SNAPSHOT.len()];
+        let (mut from, mut to) = (client, server);
+        if from.read_exact(&mut head).and_then(|()| to.write_all(&head)).is_err() {
+            return;
+        }
+        let is_snapshot = head == SNAPSHOT;
+        self.state().snapshots += usize::from(is_snapshot);
+        thread::scope(|scope| {
+            scope.spawn(|| self.copy(client, server, is_snapshot));
+            self.copy(server, client, is_snapshot);
+        });
+    }
+
+    fn copy(&self, mut from: &TcpStream, mut to: &TcpStream, is_snapshot: bool) {
+        let mut buf = vec![0; 256 << 10];
+        while let Ok(len @ 1..) = from.read(&mut buf) {
+            let is_held =
+                |state: &mut GateState| !is_snapshot && state.snapshots > 0 && !state.is_opened;
+            drop(self.0.1.wait_timeout_while(self.state(), 10 * PATIENCE, is_held));
+            if to.write_all(&buf[..len]).is_err() {
+                break;
+            }
+        }
+        let _ = to.shutdown(Shutdown::Both);
+    }
+
+    fn state(&self) -> std::sync::MutexGuard<'_, GateState> {
+        self.0.0.lock().expect("no relay panics")
+    }
+
+    fn open(&self) {
+        self.state().is_opened = true;
+        self.0.1.notify_all();
+    }
+}
+
+/// Writes this many megabytes between the learner's snapshot and its first acknowledgement, and
+/// waits until it has caught up. Returns the leader, and the number of snapshots that it has sent.
+fn join(leader: Launch, megabytes: usize) -> (Server, usize) {
+    let gate = Gate::default();
+    let ports = [Port::reserve(), Port::reserve()];
+    let urls = ports.each_ref().map(|port| gate.relay_to(port));
+    let configure = |launch: Launch, number: usize| {
+        let members = (0..=number).map(|other| format!("m{other}={}", urls[other]));
+        // A snapshot is due after 16 MiB of entries.
+        launch.env("QUORATE_MEMORY_LIMIT", "512MiB").flags(&[
+            &format!("--name=m{number}"),
+            &format!("--listen-peer-urls=http://{}", ports[number].address()),
+            &format!("--initial-advertise-peer-urls={}", urls[number]),
+            &format!("--initial-cluster={}", members.collect::<Vec<_>>().join(",")),
+            "--max-wals=1",
+            "--snapshot-count=20",
+            "--snapshot-catchup-entries=1",
+        ])
+    };
+    let mut leader = configure(leader, 0).start();
+    let client = leader.client();
+    for _ in 0..20 {
+        client.put(b"key", b"first").expect("a put");
+    }
+    leader.wait_for("saved snapshot to disk");
+    let add = pb::MemberAddRequest { peer_urls: vec![urls[1].clone()], is_learner: true };
+    client.call::<pb::MemberAddResponse>("Cluster/MemberAdd", &add).expect("a learner");
+    let scratch = Scratch::new("catch-up-learner");
+    let mut learner = configure(Launch::new(&scratch.data()), 1)
+        .flags(&["--initial-cluster-state=existing"])
+        .start_waiting();
+    leader.wait_for("sent database snapshot");
+
+    // A put with an unknown lease fills only the WAL.
+    let value = vec![b'v'; MB].into();
+    let put = pb::PutRequest { key: "key".into(), value, lease: 404, ..Default::default() };
+    for _ in 0..megabytes {
+        client.call::<pb::PutResponse>("KV/Put", &put).expect_err("an unknown lease");
+    }
+    let written = || leader.metrics()["etcd_disk_wal_write_bytes_total"] as usize;
+    eventually("the writes", || (written() >= megabytes * MB).then_some(()));
+    gate.open();
+    // Its request to publish its attributes follows all those entries.
+    learner.wait_for("ready to serve client requests");
+    let snapshots = gate.state().snapshots;
+    (leader, snapshots)
+}
+
+#[test]
+fn one_snapshot_is_enough_while_the_disk_has_space() {
+    let scratch = Scratch::new("catch-up");
+    let (_leader, snapshots) = join(Launch::new(&scratch.data()), 200);
+    assert_eq!(snapshots, 1);
+    eventually("the WAL to be purged", || {
+        let files = std::fs::read_dir(scratch.data().join("member/wal")).expect("a WAL").flatten();
+        let segments = files.filter(|file| file.file_name().to_string_lossy().ends_with(".wal"));
+        (segments.count() <= 2).then_some(())
+    });
+}
+
+#[test]
+fn a_leader_gives_the_receiver_up_before_its_disk_is_full() {
+    let scratch = Scratch::new("catch-up-small");
+    let Some(launch) = on_small_disk(&scratch, 300) else { return };
+    let (leader, snapshots) = join(launch, 330);
+    assert_eq!(snapshots, 2);
+    let log = leader.terminate().log();
+    assert!(log.contains("too little disk space to keep the WAL"), "{log}");
+}
