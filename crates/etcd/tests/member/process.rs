@@ -209,7 +209,8 @@ fn the_directory_is_laid_out_as_etcds() {
     let len = fs::metadata(scratch.data().join(segment)).expect("stat").len();
     assert_eq!(len, 64_000_000);
     server.terminate();
-    let stopped: Vec<&str> = running.into_iter().filter(|line| !line.ends_with(".tmp")).collect();
+    let mut stopped: Vec<_> = running.into_iter().filter(|line| !line.ends_with(".tmp")).collect();
+    stopped.insert(2, "-rw------- member/index-cache");
     assert_eq!(layout(&scratch.data()), stopped);
 
     let wal = scratch.join("wal");
