@@ -14,8 +14,8 @@ const ALL_BYTES: u64 = u64::MAX;
 /// that later commits have no influence. Pages that this state does not use contain whatever the
 /// file contains at the moment.
 ///
-/// The pages are verified at the pace at which bytes are read, so the first bytes come at once. The
-/// last byte comes only if all pages are intact, and no receiver accepts a snapshot without it.
+/// The pages are verified in steps while bytes are read, so no read waits long. The last byte comes
+/// only if all pages are intact, and no receiver accepts a snapshot without it.
 #[derive(Debug)]
 pub struct Image {
     tx: ReadTx,
@@ -48,7 +48,11 @@ impl Image {
         let offset = offset.min(self.size());
         let remaining = usize::try_from(self.size() - offset).unwrap_or(usize::MAX);
         let len = buf.len().min(remaining);
-        self.verify(if len == remaining { ALL_BYTES } else { offset + len as u64 })?;
+        self.verify(if len == remaining {
+            ALL_BYTES
+        } else {
+            self.due_bytes(offset + len as u64)
+        })?;
         if let Some(bulk) = &mut self.bulk {
             bulk.before_bytes(offset..offset + len as u64);
         }
@@ -71,6 +75,16 @@ impl Image {
             copied += chunk_len;
         }
         Ok(copied)
+    }
+
+    /// How many bytes of pages must be verified when the image is read up to `end`.
+    ///
+    /// If the file stays in the page cache, verification starts halfway, at twice the pace. Most
+    /// pages are then loaded by the sequential read, which takes a fifth of the CPU time of
+    /// prefetching them in key order. Otherwise both keep pace, to share pages before their
+    /// eviction.
+    fn due_bytes(&self, end: u64) -> u64 {
+        if self.bulk.is_some() { end } else { end.saturating_sub(self.size() - end) }
     }
 
     /// Verifies pages until this many bytes, or all pages, are covered.

@@ -271,6 +271,17 @@ fn a_file_that_fits_stays_in_the_cache() {
 }
 
 #[test]
+fn an_image_of_a_file_that_fits_loads_most_pages_sequentially() {
+    let (tx, cache) = open(|_| false);
+    cache.cache().fits_file = true;
+    read_image(&tx, |offset| {
+        if offset < tx.size() / 2 {
+            assert!(cache.cache().loaded <= pages(0..offset).len());
+        }
+    });
+}
+
+#[test]
 fn an_image_leaves_the_pages_that_commits_write_meanwhile() {
     let free = bolt::free_pages(&open(|_| true).0).expect("no damage");
     let mut written: Vec<_> = free.into_iter().filter(|id| id * PAGE > 80 << 20).collect();
