@@ -1,6 +1,7 @@
 //! Snapshot transfer. The request body contains the Raft message followed by the database file,
 //! which the receiver saves beside its own.
 
+mod blocks;
 mod progress;
 pub(crate) mod receive;
 pub(crate) mod resume;
@@ -20,7 +21,7 @@ pub use self::send::{OutSnapshot, SnapshotDb};
 pub(crate) const PATH: &str = api::page::PeerPage::Snapshot.path();
 /// How many chunks of a database may wait for the socket or the disk.
 pub(crate) const CHUNKS_MAX: usize = 4;
-/// The size of the chunks in which a database is read.
+/// The size of the chunks in which a database is read and written.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
 /// Stores the databases that are received.

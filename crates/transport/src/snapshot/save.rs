@@ -9,6 +9,7 @@ use http::HeaderMap;
 use raft::Message;
 use tokio::sync::mpsc;
 
+use super::blocks::Blocks;
 use super::progress::Progress;
 use super::resume::{self, PARTIAL_RETENTION, Transfer};
 use super::{CHUNKS_MAX, PartialFile, index_of};
@@ -74,9 +75,13 @@ pub(super) struct PartialSnapshot {
     started_at: Instant,
 }
 
-/// The chunks of a body, and `None` after the last. If the channel closes before that, the
-/// connection broke.
-type Chunks = mpsc::Receiver<Option<Bytes>>;
+/// The writer's ends of the channels for the blocks of one body.
+struct BlockQueue {
+    /// The blocks, and `None` after the last. If the channel closes before that, the connection
+    /// broke.
+    received: mpsc::Receiver<Option<Vec<u8>>>,
+    written: std::sync::mpsc::Sender<Vec<u8>>,
+}
 
 /// Saves `chunk` and the rest of the body; returns the size of the database.
 pub(super) async fn save(
@@ -85,34 +90,47 @@ pub(super) async fn save(
     mut chunk: Bytes,
     body: &mut InBody<'_>,
 ) -> Result<u64, SaveError> {
-    let (chunks, chunk_receiver) = mpsc::channel(CHUNKS_MAX);
+    let (mut blocks, written) = Blocks::new(header.offset.unwrap_or(0));
+    let (sender, received) = mpsc::channel(CHUNKS_MAX);
+    let queue = BlockQueue { received, written };
     let writer_shared = Arc::clone(shared);
     // The writer also finishes cleanly if this future is dropped with its connection.
-    let writer = shared
-        .snapshot_runtime
-        .spawn_blocking(move || write(&writer_shared, header, chunk_receiver));
+    let writer =
+        shared.snapshot_runtime.spawn_blocking(move || write(&writer_shared, header, queue));
     let read_result = loop {
-        // Sending fails if the disk has failed; the writer has the error.
-        if !chunk.is_empty() && chunks.send(Some(chunk)).await.is_err() {
+        blocks.push(&chunk);
+        // hyper reuses its buffer only if the chunk is gone before this task waits.
+        drop(chunk);
+        while let Some(block) = blocks.pop() {
+            let _ = sender.send(Some(block)).await;
+        }
+        // The channel is closed if the disk has failed; the writer has the error.
+        if sender.is_closed() {
             break Ok(());
         }
         match body.next().await {
             Ok(Some(next)) => chunk = next,
-            Ok(None) => {
-                let _ = chunks.send(None).await;
-                break Ok(());
-            }
+            Ok(None) => break Ok(()),
             Err(err) => break Err(SaveError::Connection(err)),
         }
     };
-    drop(chunks);
+    // A transfer that resumes need not repeat these bytes.
+    let _ = sender.send(Some(blocks.into_rest())).await;
+    if read_result.is_ok() {
+        let _ = sender.send(None).await;
+    }
+    drop(sender);
     read_result.and(writer.await.unwrap_or(Err(SaveError::Stopped)))
 }
 
-/// Writes the chunks of one request. Afterwards the file is complete, suspended or removed.
-fn write(shared: &Arc<Shared>, header: TransferHeader, chunks: Chunks) -> Result<u64, SaveError> {
+/// Writes the blocks of one request. Afterwards the file is complete, suspended or removed.
+fn write(
+    shared: &Arc<Shared>,
+    header: TransferHeader,
+    queue: BlockQueue,
+) -> Result<u64, SaveError> {
     let mut partial = PartialSnapshot::open(shared, header)?;
-    match partial.append(chunks).and_then(|()| partial.check()) {
+    match partial.append(queue).and_then(|()| partial.check()) {
         Ok(()) => {
             shared.latest_transfer.finish(partial.transfer);
             partial.finish(&shared.metrics)
@@ -155,16 +173,17 @@ impl PartialSnapshot {
         Ok(Self { message, transfer, file, len: 0, head: Vec::new(), started_at: Instant::now() })
     }
 
-    fn append(&mut self, mut chunks: Chunks) -> Result<(), SaveError> {
+    fn append(&mut self, mut queue: BlockQueue) -> Result<(), SaveError> {
         let size = self.transfer.map(|transfer| transfer.size);
         let mut progress = Progress::new("receiving", self.message.from, size, self.len);
-        while let Some(chunk) = chunks.blocking_recv().ok_or(SaveError::Stopped)? {
-            self.len += chunk.len() as u64;
+        while let Some(block) = queue.received.blocking_recv().ok_or(SaveError::Stopped)? {
+            self.len += block.len() as u64;
             if size.is_some_and(|size| self.len > size) {
                 return Err(SaveError::WrongSize);
             }
-            self.head.extend(chunk.iter().take(DATABASE_HEAD_BYTES - self.head.len()));
-            self.file.write(&chunk)?;
+            self.head.extend(block.iter().take(DATABASE_HEAD_BYTES - self.head.len()));
+            self.file.write(&block)?;
+            let _ = queue.written.send(block);
             progress.update(self.len);
         }
         Ok(())
