@@ -393,7 +393,7 @@ impl Member {
         self.start_report.end();
         announce::stop(&self.reconfigurer.config, "closing etcd server");
         self.acceptors.stop();
-        self.threads.stop(self.reconfigurer.config.files());
+        self.threads.stop();
         announce::stop(&self.reconfigurer.config, "closed etcd server");
         info!("stopped");
         daemon::log::flush();

@@ -62,6 +62,8 @@ pub(crate) struct Threads {
     pub(crate) requests: Arc<PeerRequests>,
     pub(crate) monitor: Option<MonitorHandle>,
     pub(crate) reporters: Reporters,
+    /// The data directory, for the index cache.
+    pub(crate) files: Files<OsDisk>,
 }
 
 /// The threads that report on the member, and start before its state is restored.
@@ -81,8 +83,8 @@ impl Reporters {
 
 impl Threads {
     /// Drains in-flight RPCs, transfers leadership, flushes all buffered state to disk, and saves
-    /// the index cache among `files`.
-    pub(crate) fn stop(self, files: Files<OsDisk>) {
+    /// the index cache.
+    pub(crate) fn stop(self) {
         let stopping_since = Instant::now();
         self.disk_guard.stop();
         let is_intact = self.scrub.stop();
@@ -112,7 +114,7 @@ impl Threads {
         }
         // This comes last, because it may use all the time that is left.
         if is_intact && let (Ok(applier), Ok(database)) = (applier, database) {
-            index_cache::save(files, applier, database, stopping_since);
+            index_cache::save(self.files, applier, database, stopping_since);
         }
     }
 }

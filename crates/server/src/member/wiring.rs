@@ -197,6 +197,7 @@ impl LaunchContext<'_> {
             requests: peers.requests,
             monitor,
             reporters,
+            files: self.config.files(),
         };
         match client_io {
             Ok(client_io) => Ok(Threads { client_io, ..threads }),
