@@ -26,8 +26,10 @@ use crate::rounds::{Measurement, Result, Setup, measurement, our_medians};
 use crate::steady::percentiles;
 
 const SEED: u64 = 1;
-/// The model's time in one part of the schedule. Each part has four compactions.
-const PART: Duration = Duration::from_secs(2);
+/// The model's time in one pass, which begins with a compaction. A compaction reads all that is
+/// stored, so its cost for each write is the real one if, as in five minutes of a real cluster, a
+/// pass writes four fifths of the stored bytes.
+const PASS: Duration = Duration::from_secs(4);
 /// The writes in flight at the steady rate: those of the largest cluster at a latency of 7 ms. More
 /// would make the batches larger, and the writes cheaper, than they are in that cluster.
 const WRITES_IN_FLIGHT: usize = 128;
@@ -47,7 +49,7 @@ enum Load {
 #[derive(Default)]
 struct Sent {
     latencies: Vec<Duration>,
-    /// The rate at which they were completed, in each part or burst.
+    /// The rate at which they were completed, in each burst or in the whole pass.
     rates: Vec<f64>,
 }
 
@@ -58,7 +60,7 @@ struct Run<'a> {
     members: Vec<usize>,
     model: Model,
     plane: Rc<ControlPlane>,
-    next_part: u64,
+    next_pass: u64,
 }
 
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
@@ -82,12 +84,15 @@ async fn measure(
     let members = cluster.leader_first().await?;
     let term = cluster.term().await?;
     let connect = async |server: usize| cluster.connect(members[server % MEMBERS]).await;
-    let plane = Rc::new(ControlPlane::start(connect, setup.kubernetes, model, PART).await?);
-    let mut run = Run { setup, cluster, members, model, plane, next_part: 0 };
+    let plane = Rc::new(ControlPlane::start(connect, setup.kubernetes, model, PASS).await?);
+    let mut run = Run { setup, cluster, members, model, plane, next_pass: 0 };
     sleep(IDLE).await;
     let before = run.thread_seconds()?;
     sleep(IDLE).await;
     let idle = combine(&run.thread_seconds()?, &before, |a, b| (a - b) / IDLE.as_secs_f64());
+    // A compaction removes the history of the last pass but one. So this pass and the one under
+    // perf precede the first that is measured.
+    run.send(Load::Steady).await?;
     let mut measurements = run.measure("steady", Load::Steady, &idle).await?;
     measurements.extend(run.measure("bursts", Load::Bursts, &idle).await?);
     outcome.case("all work is done", run.plane.verify().await.1);
@@ -116,17 +121,18 @@ impl Run<'_> {
         idle: &[PerThread],
     ) -> Result<Vec<Measurement>> {
         eprintln!("bench:   {title}");
+        let profiles = self.profile(load).await?;
         let leader = self.cluster.address(self.members[0]);
         let counters_before = Counters::read(&leader)?;
         let before = self.thread_seconds()?;
         let started_at = Instant::now();
-        let mut sent = self.send(load, if self.setup.quick { 1 } else { 2 }).await?;
+        let mut sent = self.send(load).await?;
         let used = combine(&self.thread_seconds()?, &before, |after, before| after - before);
         let seconds = started_at.elapsed().as_secs_f64();
         let fsyncs = Counters::read(&leader)?.since(&counters_before, WAL_FSYNCS);
         let writes = sent.latencies.len() as f64;
         let by_thread = combine(&used, idle, |used, idle| (used - idle * seconds) * 1e6 / writes);
-        let by_stage = match self.profile(load).await? {
+        let by_stage = match profiles {
             Ok(profiles) => {
                 profiles.iter().zip(&by_thread).map(|(it, times)| it.by_stage(*times)).collect()
             }
@@ -155,30 +161,28 @@ impl Run<'_> {
         Ok(rows)
     }
 
-    /// Repeats a load under perf, whose timers would add to the measured times. The inner error is
+    /// Sends a pass under perf, whose timers would add to the measured times. The inner error is
     /// that of perf.
     async fn profile(&mut self, load: Load) -> Result<Result<Vec<Profile>>> {
         let start = |pid| Recorder::start(pid, &self.setup.work);
         let recorders: Result<Vec<_>> = self.pids().into_iter().take(2).map(start).collect();
-        if recorders.is_ok() {
-            self.send(load, 1).await?;
-        }
+        self.send(load).await?;
         Ok(recorders.and_then(|recorders| recorders.into_iter().map(Recorder::finish).collect()))
     }
 
-    /// Sends the next parts of the schedule, and waits until the members have done their work.
-    async fn send(&mut self, load: Load, parts: u64) -> Result<Sent> {
+    /// Sends the next pass, and waits until the members have done their work.
+    async fn send(&mut self, load: Load) -> Result<Sent> {
+        let mut requests = schedule_round(self.model, PASS, SEED, self.next_pass);
+        self.next_pass += 1;
+        // The others read all that is stored, and a short schedule has too many of them.
+        requests.retain(|(_, (_, action))| {
+            matches!(action, Action::Write(..) | Action::Get(_) | Action::ConsistentList(_))
+        });
+        requests.insert(0, (Duration::ZERO, (0, Action::Compact)));
         let mut sent = Sent::default();
-        for _ in 0..parts {
-            let mut requests = schedule_round(self.model, PART, SEED, self.next_part);
-            self.next_part += 1;
-            // Their cost depends on the stored objects, and not on the writes.
-            requests
-                .retain(|(_, (_, it))| !matches!(it, Action::PagedList(_) | Action::CountEvents));
-            match load {
-                Load::Steady => self.send_steadily(requests, &mut sent).await?,
-                Load::Bursts => self.send_in_bursts(&requests, &mut sent).await?,
-            }
+        match load {
+            Load::Steady => self.send_steadily(requests, &mut sent).await?,
+            Load::Bursts => self.send_in_bursts(&requests, &mut sent).await?,
         }
         self.plane.await_watches().await;
         sleep(PAUSE).await;
@@ -225,7 +229,7 @@ impl Run<'_> {
 }
 
 impl Sent {
-    /// Adds the answers of a part or a burst, each with the time from its start. The rate ignores
+    /// Adds the answers of a pass or a burst, each with the time from its start. The rate ignores
     /// the last twentieth of the writes, among which are those that wait for a cache after a
     /// conflict.
     fn add(&mut self, answers: Vec<(Answer, Duration)>) -> Result {
