@@ -7,7 +7,9 @@ use crate::corruption::{DATA_LOSS_EVENTS, MEMBER_REPLACED_EVENT};
 use crate::features::Features;
 use crate::nemesis::KINDS;
 use crate::run::Options;
-use crate::{backups, bottlenecks, catch_up, healing, housekeeping, operator_errors, space, standby};
+use crate::{
+    backups, bottlenecks, catch_up, healing, housekeeping, operator_errors, space, standby,
+};
 
 /// The number of seeds after which every event must have occurred; `None` if the seeds do not
 /// choose the features.

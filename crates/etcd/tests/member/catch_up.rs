@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
 use api::etcdserverpb as pb;
-use testkit::etcd::{Launch, Server};
+use testkit::etcd::{Client, Launch, Server};
 use testkit::{PATIENCE, Port, Scratch, eventually};
 
 use crate::space::on_small_disk;
@@ -44,7 +44,8 @@ impl Gate {
     fn relay(&self, client: &TcpStream, server: &TcpStream) {
         const SNAPSHOT: &[u8] = b"POST /raft/snapshot ";
         let mut head = [0; SNAPSHOT.len()];
-        let (mut from, mut to) = (client, server);
+        let mut from = client;
+        let mut to = server;
         if from.read_exact(&mut head).and_then(|()| to.write_all(&head)).is_err() {
             return;
         }
@@ -79,9 +80,22 @@ impl Gate {
     }
 }
 
-/// Writes this many megabytes between the learner's snapshot and its first acknowledgement, and
-/// waits until it has caught up. Returns the leader, and the number of snapshots that it has sent.
-fn join(leader: Launch, megabytes: usize) -> (Server, usize) {
+/// Writes this many megabytes only to the WAL, with puts that name an unknown lease.
+fn fill_wal(server: &Server, megabytes: usize) {
+    let client = server.client();
+    let value = vec![b'v'; MB].into();
+    let put = pb::PutRequest { key: "key".into(), value, lease: 404, ..Default::default() };
+    let written = || server.metrics()["etcd_disk_wal_write_bytes_total"] as usize;
+    let before = written();
+    for _ in 0..megabytes {
+        client.call::<pb::PutResponse>("KV/Put", &put).expect_err("an unknown lease");
+    }
+    eventually("the writes", || (written() - before >= megabytes * MB).then_some(()));
+}
+
+/// Runs `meanwhile` between the learner's snapshot and its first acknowledgement, and waits until
+/// it has caught up. Returns the leader, and the number of snapshots that it has sent.
+fn join(leader: Launch, meanwhile: impl FnOnce(&mut Server)) -> (Server, usize) {
     let gate = Gate::default();
     let ports = [Port::reserve(), Port::reserve()];
     let urls = ports.each_ref().map(|port| gate.relay_to(port));
@@ -107,22 +121,19 @@ fn join(leader: Launch, megabytes: usize) -> (Server, usize) {
     let add = pb::MemberAddRequest { peer_urls: vec![urls[1].clone()], is_learner: true };
     client.call::<pb::MemberAddResponse>("Cluster/MemberAdd", &add).expect("a learner");
     let scratch = Scratch::new("catch-up-learner");
-    let mut learner = configure(Launch::new(&scratch.data()), 1)
+    let client_port = Port::reserve();
+    let mut learner = configure(Launch::at(&scratch.data(), &client_port.address()), 1)
         .flags(&["--initial-cluster-state=existing"])
         .start_waiting();
     leader.wait_for("sent database snapshot");
-
-    // A put with an unknown lease fills only the WAL.
-    let value = vec![b'v'; MB].into();
-    let put = pb::PutRequest { key: "key".into(), value, lease: 404, ..Default::default() };
-    for _ in 0..megabytes {
-        client.call::<pb::PutResponse>("KV/Put", &put).expect_err("an unknown lease");
-    }
-    let written = || leader.metrics()["etcd_disk_wal_write_bytes_total"] as usize;
-    eventually("the writes", || (written() >= megabytes * MB).then_some(()));
+    meanwhile(&mut leader);
     gate.open();
-    // Its request to publish its attributes follows all those entries.
-    learner.wait_for("ready to serve client requests");
+    learner.wait_for_text("serving client traffic");
+    let last = client.status().raft_applied_index;
+    let learner_client = Client::connect(&client_port.address());
+    eventually("the learner to catch up", || {
+        (learner_client.status().raft_applied_index >= last).then_some(())
+    });
     let snapshots = gate.state().snapshots;
     (leader, snapshots)
 }
@@ -130,7 +141,7 @@ fn join(leader: Launch, megabytes: usize) -> (Server, usize) {
 #[test]
 fn one_snapshot_is_enough_while_the_disk_has_space() {
     let scratch = Scratch::new("catch-up");
-    let (_leader, snapshots) = join(Launch::new(&scratch.data()), 200);
+    let (_leader, snapshots) = join(Launch::new(&scratch.data()), |leader| fill_wal(leader, 200));
     assert_eq!(snapshots, 1);
     eventually("the WAL to be purged", || {
         let files = std::fs::read_dir(scratch.data().join("member/wal")).expect("a WAL").flatten();
@@ -143,8 +154,21 @@ fn one_snapshot_is_enough_while_the_disk_has_space() {
 fn a_leader_gives_the_receiver_up_before_its_disk_is_full() {
     let scratch = Scratch::new("catch-up-small");
     let Some(launch) = on_small_disk(&scratch, 300) else { return };
-    let (leader, snapshots) = join(launch, 330);
+    let (_leader, snapshots) = join(launch, |leader| {
+        // These still fit, but not with the rest.
+        fill_wal(leader, 150);
+        leader.wait_for_text("too little disk space to keep the WAL");
+        fill_wal(leader, 180);
+    });
     assert_eq!(snapshots, 2);
-    let log = leader.terminate().log();
-    assert!(log.contains("too little disk space to keep the WAL"), "{log}");
+}
+
+/// This is the last resort on a volume whose limit does not show as free space.
+#[test]
+fn a_write_that_finds_the_disk_full_purges_the_segments_beyond_max_wals() {
+    let scratch = Scratch::new("early-purge");
+    let Some(launch) = on_small_disk(&scratch, 300) else { return };
+    let server = launch.env("QUORATE_MEMORY_LIMIT", "512MiB").flags(&["--max-wals=1"]).start();
+    fill_wal(&server, 330);
+    server.client().put(b"key", b"value").expect("a put");
 }

@@ -280,7 +280,8 @@ impl Disks {
         start_mode: &Start,
     ) -> Result<(Self, Loaded<MemberDisk>), LaunchError> {
         let LaunchContext { config, security, options, .. } = context;
-        let guard = DiskGuard::new(config.files(), config.request_timeout(), clock);
+        let max_wals = config.max_wals as usize;
+        let guard = DiskGuard::new(config.files(), max_wals, config.request_timeout(), clock);
         let guarded_disk = || Layered::new(SystemDisk::default(), guard.clone());
         let wal = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));

@@ -4,9 +4,12 @@
 //! The guard wraps the disks of the WAL and the backend. A write that fails for lack of space is
 //! retried after the ballast file and old WAL segments are deleted. It then blocks until there is
 //! space, as on a stalled disk. None of it was acknowledged, and no fsync is retried.
+//!
+//! Any other member only deletes the segments beyond `--max-wals` before it gives up. They may be
+//! [retained](replica::Retention) on a volume whose limit does not show as free space.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::sleep;
@@ -26,14 +29,15 @@ const FAILURES_BEFORE_WARNING: u32 = 5;
 /// How long the disk counts as full after a write attempt.
 const FULL_STATE_DURATION: Duration = Duration::from_secs(1);
 
-/// What apply, the disk thread and the commit thread share about the disks. It does nothing until
-/// the member watches its disks.
+/// What apply, the disk thread and the commit thread share about the disks.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskGuard(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     clock: OsClock,
+    wal_dir: PathBuf,
+    max_wals: usize,
     space_reserve: Mutex<Ballast<OsDisk>>,
     full_until: Mutex<Duration>,
     /// The disk thread uses these for each append, and must not wait for a measurement.
@@ -45,9 +49,16 @@ struct Inner {
 }
 
 impl DiskGuard {
-    pub(crate) fn new(files: Files<OsDisk>, request_timeout: Duration, clock: OsClock) -> Self {
+    pub(crate) fn new(
+        files: Files<OsDisk>,
+        max_wals: usize,
+        request_timeout: Duration,
+        clock: OsClock,
+    ) -> Self {
         Self(Arc::new(Inner {
             clock,
+            wal_dir: files.wal_dir.clone(),
+            max_wals,
             space_reserve: Mutex::new(Ballast::new(files, wal::SEGMENT_BYTES, request_timeout)),
             full_until: Mutex::default(),
             is_enabled: AtomicBool::new(false),
@@ -111,12 +122,36 @@ impl DiskGuard {
     pub(crate) fn stop(&self) {
         self.0.space_reserve.lock().stop();
     }
+
+    /// Removes the segments beyond `--max-wals`. Returns whether there were any.
+    fn purge_excess(&self) -> bool {
+        let Inner { wal_dir, max_wals, .. } = &*self.0;
+        if *max_wals == 0 {
+            return false;
+        }
+        // The locks do not protect what a restart needs once the WAL is closed.
+        let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
+        let purged = wal::purge_while(&OsDisk, wal_dir, *max_wals, |indexes, _| {
+            indexes.end < snapshot_index
+        });
+        let has_purged = purged.is_ok_and(|names| !names.is_empty());
+        if has_purged {
+            warn!(
+                folder = %wal_dir.display(),
+                "a write has found the disk full, so this member has purged its WAL early"
+            );
+        }
+        has_purged
+    }
 }
 
 impl Layer for DiskGuard {
     fn repeats(&self, path: &Path, call: Call<'_>, error: &io::Error, failures: u32) -> bool {
-        if !self.is_enabled() || !platform::is_disk_full(error) {
+        if !platform::is_disk_full(error) {
             return false;
+        }
+        if !self.is_enabled() {
+            return self.purge_excess();
         }
         let now = self.0.clock.monotonic();
         let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
