@@ -1,5 +1,5 @@
-//! Counts the bytes that are written to a block device: by all processes and the file system
-//! itself, or by one process.
+//! Counts the bytes that are written to a block device, by all processes and by the file system
+//! itself.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
@@ -24,13 +24,6 @@ pub(crate) fn written_bytes(dir: &Path) -> Result<Option<u64>> {
     syncfs(&dir)?;
     let bytes = parse(&fs::read_to_string(&path)?);
     Ok(Some(bytes.ok_or(format!("{path} has no count of written sectors"))?))
-}
-
-/// The bytes that a process has had written to any device, without the file system's journal.
-pub(crate) fn written_by(pid: u32) -> Result<f64> {
-    let counters = fs::read_to_string(format!("/proc/{pid}/io"))?;
-    let bytes = counters.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    Ok(bytes.ok_or("the kernel does not count written bytes")?.parse()?)
 }
 
 /// Four counters of reads come first, then the writes, the merged writes and the written sectors.

@@ -34,13 +34,6 @@ const RATES: [(&str, &str, &str, f64); 7] = [
     ("etcd_network_client_grpc_received_bytes_total", "received from clients", "MB/s", 1e6),
 ];
 
-/// What a member has used so far.
-struct Usage {
-    cpu_seconds: f64,
-    written_bytes: f64,
-    counters: Counters,
-}
-
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     let [_, quorate] = &setup.sides;
     // One thread sends and checks the requests. With enough CPUs, others serve its connections.
@@ -98,11 +91,7 @@ async fn measure_local(
     settle();
     let pids = cluster.pids();
     let read = |&member: &usize| {
-        Result::Ok(Usage {
-            cpu_seconds: cpu_seconds(pids[member])?,
-            written_bytes: device::written_by(pids[member])?,
-            counters: Counters::read(&cluster.address(member))?,
-        })
+        Result::Ok((cpu_seconds(pids[member])?, Counters::read(&cluster.address(member))?))
     };
     let stored = cluster.database_bytes().await? as f64;
     let written_before = device::written_bytes(&setup.work)?;
@@ -117,19 +106,13 @@ async fn measure_local(
     rows.extend([
         measurement("database at the start", "MB", stored / 1e6),
         measurement("database at the end", "MB", cluster.database_bytes().await? as f64 / 1e6),
-        measurement(
-            "a third of the device's writes",
-            "MB/s",
-            written / 1e6 / MEMBERS as f64 / seconds,
-        ),
+        measurement("disk writes of a member", "MB/s", written / 1e6 / MEMBERS as f64 / seconds),
     ]);
     for (role, (before, after)) in ["leader", "follower"].iter().zip(before.iter().zip(&after)) {
-        let row =
-            |what, unit, used: f64| measurement(format!("{role}: {what}"), unit, used / seconds);
-        rows.push(row("CPU", "cores", after.cpu_seconds - before.cpu_seconds));
-        rows.push(row("disk writes", "MB/s", (after.written_bytes - before.written_bytes) / 1e6));
+        rows.push(measurement(format!("{role}: CPU"), "cores", (after.0 - before.0) / seconds));
         rows.extend(RATES.map(|(name, what, unit, divisor)| {
-            row(what, unit, after.counters.since(&before.counters, name) / divisor)
+            let rate = after.1.since(&before.1, name) / divisor / seconds;
+            measurement(format!("{role}: {what}"), unit, rate)
         }));
     }
     if cluster.term().await? != term {
