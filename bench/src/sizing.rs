@@ -36,9 +36,10 @@ const RATES: [(&str, &str, &str, f64); 7] = [
 
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     let [_, quorate] = &setup.sides;
-    // One thread sends and checks the requests. With enough CPUs, others serve its connections.
+    // One thread sends and checks the requests. Others serve its connections, unless they would
+    // take the few CPUs from the members.
     let mut runtime = match std::thread::available_parallelism()?.get() {
-        ..=4 => Builder::new_current_thread(),
+        ..=4 if setup.endpoints.is_empty() => Builder::new_current_thread(),
         _ => Builder::new_multi_thread(),
     };
     let runtime = runtime.enable_all().build()?;
