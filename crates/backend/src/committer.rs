@@ -149,8 +149,8 @@ impl<D: Disk> Committer<D> {
         Ok(Committed { reshaped_pages, ..self.committed(Some(batch.id)) })
     }
 
-    /// Adds page checksums if the file has none; see [`bolt::Db::seal`]. No batch may be in
-    /// progress. If the disk has no space for that, the file stays as it is: a member that still
+    /// Adds page checksums if the file has none; see [`bolt::Db::add_checksums`]. No batch may be
+    /// in progress. If the disk has no space for that, the file stays as it is: a member that still
     /// starts can be defragmented.
     pub fn add_checksums(
         &mut self,

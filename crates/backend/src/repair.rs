@@ -60,7 +60,7 @@ impl PageRepairer {
         Ok(self.file.sync_repairs()?)
     }
 
-    /// Like [`PageRepairer::mend`], without [`PageRepairer::sync`].
+    /// Like [`PageRepairer::repair`], without [`PageRepairer::sync`].
     ///
     /// # Errors
     /// If a write fails. Intact pages are unaffected, and a new [`PageRepairer`] can retry.

@@ -373,7 +373,7 @@ pub fn open_read_only<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
     read_file(open_locked(disk, path, Open::Read)?, path)
 }
 
-/// Like [`open_read_only`], for [`ReadTx::mend`]. The file stays locked against readers, too.
+/// Like [`open_read_only`], for [`ReadTx::repair`]. The file stays locked against readers, too.
 pub fn open_for_repair<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
     read_file(open_locked(disk, path, Open::ReadWrite)?, path)
 }

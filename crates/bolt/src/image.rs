@@ -1,5 +1,8 @@
 //! Streams a committed state as a database file, for snapshots.
 
+use std::io;
+use std::sync::atomic::Ordering;
+
 use crate::bulk::BulkRead;
 use crate::scrub::{Medium, Scrub};
 use crate::{Error, ReadTx};
@@ -15,12 +18,15 @@ const ALL_BYTES: u64 = u64::MAX;
 /// file contains at the moment.
 ///
 /// The pages are verified in steps while bytes are read, so no read waits long. The last byte comes
-/// only if all pages are intact, and no receiver accepts a snapshot without it.
+/// only if all pages are intact and none was repaired meanwhile, and no receiver accepts a snapshot
+/// without it.
 #[derive(Debug)]
 pub struct Image {
     tx: ReadTx,
     scrub: Scrub,
     bulk: Option<BulkRead>,
+    /// The file's count of repairs when the image was made.
+    repair_count: u64,
 }
 
 impl ReadTx {
@@ -31,6 +37,7 @@ impl ReadTx {
             tx: self.clone(),
             scrub: Scrub::new(Medium::Map),
             bulk: BulkRead::new(self.pages()),
+            repair_count: self.pages().repair_count.load(Ordering::SeqCst),
         }
     }
 }
@@ -48,11 +55,12 @@ impl Image {
         let offset = offset.min(self.size());
         let remaining = usize::try_from(self.size() - offset).unwrap_or(usize::MAX);
         let len = buf.len().min(remaining);
-        self.verify(if len == remaining {
-            ALL_BYTES
+        if len == remaining {
+            self.verify(ALL_BYTES)?;
+            self.reject_repairs()?;
         } else {
-            self.due_bytes(offset + len as u64)
-        })?;
+            self.verify(self.due_bytes(offset + len as u64))?;
+        }
         if let Some(bulk) = &mut self.bulk {
             bulk.before_bytes(offset..offset + len as u64);
         }
@@ -98,6 +106,15 @@ impl Image {
             }
         }
         Ok(())
+    }
+
+    /// A page that was copied before its repair and verified after it would pass as intact.
+    fn reject_repairs(&self) -> Result<(), Error> {
+        if self.tx.pages().repair_count.load(Ordering::SeqCst) == self.repair_count {
+            return Ok(());
+        }
+        let cause = io::Error::other("a page was repaired during the transfer; start it again");
+        Err(Error::disk("read", self.tx.path())(cause))
     }
 
     fn meta_page(&self, id: u64) -> Vec<u8> {

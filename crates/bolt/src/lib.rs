@@ -23,9 +23,9 @@
 //! walk also finds the [`MalformedPage`] pages, which bbolt cannot modify safely, and the first
 //! commit replaces them. With the [`FreePages`] of an earlier process, there is no walk.
 //!
-//! [`Db::seal`] adds page checksums. Each is stored in the parent's pointer, so it also detects
-//! lost and misdirected writes. bbolt still opens such a file. [`Scrub`] verifies cold pages, and
-//! [`ReadTx::mend`] repairs a corrupted leaf.
+//! [`Db::add_checksums`] adds page checksums. Each is stored in the parent's pointer, so it also
+//! detects lost and misdirected writes. bbolt still opens such a file. [`Scrub`] verifies cold
+//! pages, and [`ReadTx::repair`] repairs a corrupted leaf.
 //!
 //! If the file is too large for the page cache, each full scan evicts the pages that it has brought
 //! in: an [`Image`], a [`Scrub`], [`check`], the freelist scan, and [`Cursor::in_bulk`].

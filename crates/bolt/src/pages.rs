@@ -5,7 +5,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use platform::{CachedRead, File, Map};
 
@@ -97,6 +97,8 @@ pub(crate) struct Pages {
     pub(crate) meta: Meta,
     /// Whether anyone has hit corruption, in this state of the file or in another.
     pub(crate) saw_corruption: Arc<AtomicBool>,
+    /// How many pages have got other bytes by a repair, in any state of the file.
+    pub(crate) repair_count: Arc<AtomicU64>,
     /// Verified copies of the roots, by page ID. Every lookup passes two of these, and verifying
     /// them each time would double its checksum cost.
     cached_roots: Arc<[(u64, Box<[u8]>)]>,
@@ -104,8 +106,15 @@ pub(crate) struct Pages {
 
 impl Pages {
     pub(crate) fn new(source: Arc<dyn Source>, path: Arc<PathBuf>, meta: Meta) -> Self {
-        Self { source, path, meta, saw_corruption: Arc::default(), cached_roots: Arc::new([]) }
-            .with_meta(meta)
+        Self {
+            source,
+            path,
+            meta,
+            saw_corruption: Arc::default(),
+            repair_count: Arc::default(),
+            cached_roots: Arc::new([]),
+        }
+        .with_meta(meta)
     }
 
     /// The pages of another state of this file.

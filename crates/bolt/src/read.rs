@@ -128,7 +128,7 @@ impl ReadTx {
         self.pages().meta.txid
     }
 
-    /// Whether the pages have checksums, see [`Db::seal`](crate::Db::seal).
+    /// Whether the pages have checksums, see [`Db::add_checksums`](crate::Db::add_checksums).
     #[must_use]
     pub fn has_checksums(&self) -> bool {
         self.pages().meta.has_checksums()

@@ -3,6 +3,8 @@
 //! The checksum in the parent verifies the bytes, so it does not matter where they come from. No
 //! commit is needed, and a crash leaves the page repaired or corrupted.
 
+use std::sync::atomic::Ordering;
+
 use crate::layout::Pointer;
 use crate::node::Node;
 use crate::spill::encode;
@@ -18,11 +20,13 @@ impl ReadTx {
     /// whether there was one.
     ///
     /// # Errors
-    /// As [`ReadTx::mend`].
+    /// As [`ReadTx::repair`].
     pub fn repair_from_cache(&self, page: &CorruptedPage) -> Result<bool, Error> {
         match self.pages().raw(page.pointer) {
-            Ok((_, cached)) => self.write_if_checksum_matches(page, &Vec::from(cached)),
-            Err(_) => Ok(false),
+            Ok((_, cached)) if self.is_original(page, cached) => {
+                self.write(page, &Vec::from(cached)).map(|()| true)
+            }
+            _ => Ok(false),
         }
     }
 
@@ -52,8 +56,10 @@ impl ReadTx {
             let mut bytes = Vec::with_capacity(page_count * page_size);
             encode(&leaf, 0..leaf.len(), page.pointer.id, page_count as u32 - 1, &mut bytes);
             bytes.resize(page_count * page_size, 0);
-            if self.write_if_checksum_matches(page, &bytes)? {
-                return Ok(true);
+            if self.is_original(page, &bytes) {
+                // An image may have copied the corrupted bytes, and must see this when it verifies.
+                self.pages().repair_count.fetch_add(1, Ordering::SeqCst);
+                return self.write(page, &bytes).map(|()| true);
             }
         }
         Ok(false)
@@ -67,16 +73,20 @@ impl ReadTx {
         self.pages().source.sync_data().map_err(Error::disk("sync", self.path()))
     }
 
-    fn write_if_checksum_matches(&self, page: &CorruptedPage, bytes: &[u8]) -> Result<bool, Error> {
-        assert_eq!(page.txid, self.txid(), "a hole is mended in the transaction that found it");
-        let offset = page.pointer.id.saturating_mul(self.page_size().into());
-        let is_in_bounds = offset.saturating_add(bytes.len() as u64) <= self.size();
-        if !is_in_bounds || Pointer::checksummed(page.pointer.id, bytes) != page.pointer {
-            return Ok(false);
-        }
-        // A reader may have this page mapped. `Source::mapped` explains this exception to
-        // copy-on-write, which relies on the checksum comparison above.
-        let result = self.pages().source.write_all_at(bytes, offset);
-        result.map(|()| true).map_err(Error::disk("write", self.path()))
+    fn is_original(&self, page: &CorruptedPage, bytes: &[u8]) -> bool {
+        assert_eq!(page.txid, self.txid(), "a page is repaired in the transaction that found it");
+        let is_in_bounds = self.offset_of(page).saturating_add(bytes.len() as u64) <= self.size();
+        is_in_bounds && Pointer::checksummed(page.pointer.id, bytes) == page.pointer
+    }
+
+    /// A reader may have this page mapped. `Source::mapped` explains this exception to
+    /// copy-on-write, which relies on `original` having passed [`Self::is_original`].
+    fn write(&self, page: &CorruptedPage, original: &[u8]) -> Result<(), Error> {
+        let result = self.pages().source.write_all_at(original, self.offset_of(page));
+        result.map_err(Error::disk("write", self.path()))
+    }
+
+    fn offset_of(&self, page: &CorruptedPage) -> u64 {
+        page.pointer.id.saturating_mul(self.page_size().into())
     }
 }

@@ -90,6 +90,19 @@ fn each_leaf_is_restored_exactly_from_a_database_with_other_pages_and_later_reco
 }
 
 #[test]
+fn an_image_that_may_have_copied_a_page_before_its_repair_does_not_end() {
+    let local = Database::new(200, 3, 1);
+    let source = Database::new(200, 3, 1);
+    let read_all = |image: &mut bolt::Image| image.read_at(0, &mut vec![0; image.size() as usize]);
+    let mut image = local.committer.view().image();
+    local.zero(local.leaves()[0]);
+    assert_eq!(local.repair_from(&source.backend.reader()), 0);
+    let error = read_all(&mut image).expect_err("a repair");
+    assert!(error.to_string().contains("repaired"), "{error}");
+    read_all(&mut local.committer.view().image()).expect("an intact image");
+}
+
+#[test]
 fn wrong_records_and_malformed_responses_change_nothing() {
     let local = Database::new(200, 3, 1);
     let right = Database::new(200, 3, 1);

@@ -65,7 +65,7 @@ impl<D: Disk> StartupRecovery<D> {
     }
 
     /// Repairs pages with the records of the other members, and returns them. `send_request` takes
-    /// a URL and a request, as in [`PageRepairer::mend`]. The owner calls this before each round.
+    /// a URL and a request, as in [`PageRepairer::repair`]. The owner calls this before each round.
     ///
     /// # Errors
     /// If the disk fails.
