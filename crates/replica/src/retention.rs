@@ -15,8 +15,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use platform::Disk;
-use raft::RawNode;
 use raft::tracker::ProgressState;
+use raft::{RawNode, Storage as _};
 
 use crate::log_cache::LogCache;
 
@@ -56,11 +56,19 @@ impl Receivers {
     }
 
     /// Follows the progress of the receivers after `elapsed` time. It forgets those that have
-    /// reached the leader's last snapshot, have stalled, or have left the cluster.
-    pub(crate) fn update(&mut self, node: &RawNode<LogCache>, elapsed: Duration) {
+    /// stalled or left the cluster, and those that have reached the leader's last snapshot and the
+    /// `catchup_entries` that the next one keeps.
+    pub(crate) fn update(
+        &mut self,
+        node: &RawNode<LogCache>,
+        catchup_entries: u64,
+        elapsed: Duration,
+    ) {
         if self.by_id.is_empty() {
             return;
         }
+        let log = node.storage();
+        let safe_index = log.snapshot_index().max(log.last_index().saturating_sub(catchup_entries));
         let mut before = std::mem::take(&mut self.by_id);
         node.with_progress(|id, progress| {
             let Some(Receiver { index, stalled_for }) = before.remove(&id) else { return };
@@ -68,7 +76,7 @@ impl Receivers {
             let is_moving =
                 progress.state == ProgressState::Snapshot || progress.match_index > index;
             let stalled_for = if is_moving { Duration::ZERO } else { stalled_for + elapsed };
-            let is_behind = progress.match_index < index.max(node.storage().snapshot_index());
+            let is_behind = progress.match_index < index.max(safe_index);
             if is_behind && stalled_for < STALL_TIMEOUT {
                 let index = index.max(progress.match_index);
                 self.by_id.insert(id, Receiver { index, stalled_for });

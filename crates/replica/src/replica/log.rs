@@ -130,7 +130,7 @@ impl Replica {
 
     /// Reports what the receivers of snapshots need from the WAL, if that has changed.
     pub(super) fn update_retention(&mut self, elapsed: Duration, out: &mut Vec<Effect>) {
-        self.receivers.update(&self.node, elapsed);
+        self.receivers.update(&self.node, self.options.catchup_entries, elapsed);
         let retention = self.receivers.retention();
         if retention != self.retention {
             self.retention = retention.clone();

@@ -26,6 +26,8 @@ use tracing::warn;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of failures after which a blocked write is logged.
 const FAILURES_BEFORE_WARNING: u32 = 5;
+/// How long deleted files may take to free their space.
+const RELEASE_TIME: Duration = Duration::from_secs(1);
 /// How long the disk counts as full after a write attempt.
 const FULL_STATE_DURATION: Duration = Duration::from_secs(1);
 
@@ -40,6 +42,8 @@ struct Inner {
     max_wals: usize,
     space_reserve: Mutex<Ballast<OsDisk>>,
     full_until: Mutex<Duration>,
+    /// When a write last purged segments. The lock makes such writes take turns.
+    purged_at: Mutex<Option<Duration>>,
     /// The disk thread uses these for each append, and must not wait for a measurement.
     is_enabled: AtomicBool,
     short_segments: AtomicBool,
@@ -61,6 +65,7 @@ impl DiskGuard {
             max_wals,
             space_reserve: Mutex::new(Ballast::new(files, wal::SEGMENT_BYTES, request_timeout)),
             full_until: Mutex::default(),
+            purged_at: Mutex::default(),
             is_enabled: AtomicBool::new(false),
             short_segments: AtomicBool::new(false),
             snapshot_index: AtomicU64::new(0),
@@ -123,25 +128,28 @@ impl DiskGuard {
         self.0.space_reserve.lock().stop();
     }
 
-    /// Removes the segments beyond `--max-wals`. Returns whether there were any.
-    fn purge_excess(&self) -> bool {
+    /// Removes the segments beyond `--max-wals`. Returns whether a write that has found the disk
+    /// full may succeed now, because this call or a recent one has removed some.
+    pub(crate) fn purge_excess(&self) -> bool {
         let Inner { wal_dir, max_wals, .. } = &*self.0;
         if *max_wals == 0 {
             return false;
         }
+        let mut purged_at = self.0.purged_at.lock();
         // The locks do not protect what a restart needs once the WAL is closed.
         let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
         let purged = wal::purge_while(&OsDisk, wal_dir, *max_wals, |indexes, _| {
             indexes.end < snapshot_index
         });
-        let has_purged = purged.is_ok_and(|names| !names.is_empty());
-        if has_purged {
+        let now = self.0.clock.monotonic();
+        if purged.is_ok_and(|names| !names.is_empty()) {
+            *purged_at = Some(now);
             warn!(
                 folder = %wal_dir.display(),
                 "a write has found the disk full, so this member has purged its WAL early"
             );
         }
-        has_purged
+        purged_at.is_some_and(|at| now < at + RELEASE_TIME)
     }
 }
 
@@ -151,7 +159,11 @@ impl Layer for DiskGuard {
             return false;
         }
         if !self.is_enabled() {
-            return self.purge_excess();
+            let may_succeed = self.purge_excess();
+            if may_succeed {
+                sleep(RETRY_INTERVAL);
+            }
+            return may_succeed;
         }
         let now = self.0.clock.monotonic();
         let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);

@@ -254,7 +254,9 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         match self.local_snapshotter.save(&snapshot) {
             Ok(()) => self.postponed_snapshot = None,
             // Until it is saved, the WAL keeps the entries that it covers.
-            Err(err) if err.is_disk_full() && self.guard.is_enabled() => {
+            Err(err)
+                if err.is_disk_full() && (self.guard.is_enabled() || self.guard.purge_excess()) =>
+            {
                 self.postponed_snapshot = Some(snapshot);
                 return;
             }

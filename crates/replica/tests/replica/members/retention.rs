@@ -174,6 +174,20 @@ fn the_log_follows_a_receiver_until_it_has_caught_up() {
 }
 
 #[test]
+fn a_receiver_is_followed_until_the_next_snapshot_would_keep_its_entries() {
+    let mut leader = Leader::sending();
+    leader.end_transfer(SnapshotStatus::Finish);
+    let entries = options(1, 7).catchup_entries + 1;
+    leader.run(Event::ProposeAsLeader { term: 2, data: vec!["a".into(); entries as usize] });
+    leader.acknowledge(3, leader.last);
+    leader.tick(1);
+    assert!(!leader.retention.is_empty());
+    leader.acknowledge(3, leader.last + 1);
+    leader.tick(1);
+    assert!(leader.retention.is_empty());
+}
+
+#[test]
 fn a_failed_transfer_keeps_nothing() {
     let mut leader = Leader::sending();
     leader.write(10);
