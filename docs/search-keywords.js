@@ -112,7 +112,8 @@ globalThis.searchKeywords = {
   'reference/quotas': 'quota rule syntax, overshoot, soft limit, quota enforcement',
   'reference/retries':
     'safe to retry, idempotent, did write succeed after timeout, duplicate writes, applied twice, exactly once, unknown outcome, client retry policy, retrying of unary invoker failed, deadlineexceeded, unavailable, goaway',
-  'reference/embedding': 'embed in-process, integration test, testcontainers, test fixture, mock etcd, rust',
+  'reference/embedding':
+    'embed in-process, integration test, testcontainers, test fixture, mock etcd, rust',
   'reference/rust-client': 'rust crate, sdk, tokio async, etcd-client',
   'reference/security':
     "certificate signed by unknown authority, bad certificate, rejected connection, tls handshake failed, doesn't contain any ip sans, first record does not look like, incompatible key usage, cipher suites, sweet32, invalid auth token expired, jwt",

@@ -62,12 +62,7 @@ impl<D: Disk> LogWriter<D> {
     /// Saves the file before its record, because a record without a file could not be opened.
     fn record_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), wal::Error> {
         self.snapshotter.save(snapshot)?;
-        let metadata = &snapshot.metadata;
-        self.log.save_snapshot(&SnapshotRecord {
-            index: metadata.index,
-            term: metadata.term,
-            conf_state: Some(metadata.conf_state.clone()),
-        })
+        self.log.save_snapshot(&SnapshotRecord::from(snapshot))
     }
 }
 

@@ -32,7 +32,7 @@ fn a_snapshot_database_is_kept_while_it_is_needed() {
     assert!(writer.snapshotter.db_path(5).is_ok());
     // A member makes its own snapshots from what it has installed, so the earlier database is
     // no longer needed.
-    writer.save_snapshot(&snapshot(9), 9).expect("saved");
+    writer.save_snapshot(&snapshot(9)).expect("saved");
     assert!(writer.snapshotter.db_path(5).is_err());
     assert!(writer.snapshotter.db_path(9).is_ok());
 }

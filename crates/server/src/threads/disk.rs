@@ -268,13 +268,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         self.metrics.debugging_snap_save_marshalling_duration_seconds.observe(marshalling);
         self.metrics.snap_fsync_duration_seconds.observe(io_time.syncs.as_secs_f64());
         let metadata = &snapshot.metadata;
-        let record = SnapshotRecord {
-            index: metadata.index,
-            term: metadata.term,
-            conf_state: Some(metadata.conf_state.clone()),
-        };
         failpoint!(raftBeforeWALSaveSnaphot);
-        if let Err(err) = self.writer.log.save_snapshot(&record) {
+        if let Err(err) = self.writer.log.save_snapshot(&SnapshotRecord::from(&snapshot)) {
             fail("failed to record snapshot", &err);
         }
         self.writer.log.release(metadata.index);
