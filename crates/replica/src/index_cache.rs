@@ -5,7 +5,7 @@
 //! leave a file that is incomplete, stale, or still right.
 //!
 //! ```text
-//! file    format | program | member | commit | free pages | the blocks of the index...
+//! file    format | member | commit | free pages | the blocks of the index...
 //! block   length, u64 | bytes | CRC-32C of the bytes of all blocks so far, u32
 //! ```
 // DIFF(etcd): etcd reads all records at each startup.
@@ -23,7 +23,8 @@ use platform::{Disk, File, Open};
 use crate::FILE_MODE;
 use crate::boot::{Files, Start};
 
-/// The name and the version of the format.
+/// The name and the version of the format. A cache survives an upgrade, so raise the version also
+/// when a scan builds another index than before, or looks for other malformed pages.
 const FORMAT: &str = "quorate index cache 1";
 
 /// The file leaves this much of the disk free, because startup preallocates WAL segments before it
@@ -157,13 +158,11 @@ impl IndexCache {
 }
 
 /// The first blocks of a valid file, each with what it means if a file has another one.
-fn header(cluster: &Cluster, tx: &ReadTx, modified: u64) -> [(Vec<u8>, &'static str); 4] {
+fn header(cluster: &Cluster, tx: &ReadTx, modified: u64) -> [(Vec<u8>, &'static str); 3] {
     let member = [cluster.id(), cluster.local_id()].map(u64::to_be_bytes);
     let commit = tx.fingerprint().into_iter().flatten().chain([modified]);
     [
         (FORMAT.into(), "the index cache has another format"),
-        // Another release may build another index, or look for other misshapen pages.
-        (env!("CARGO_PKG_VERSION").into(), "the index cache is from another release"),
         (member.concat(), "the index cache is from another member"),
         (
             commit.flat_map(u64::to_be_bytes).collect(),

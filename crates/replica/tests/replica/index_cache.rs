@@ -379,7 +379,7 @@ fn a_full_or_slow_disk_is_left_without_a_file() {
     disk.set_capacity(None);
 
     let blocks = Cell::new(0);
-    let result = member.save_until(|| blocks.replace(blocks.get() + 1) == 6);
+    let result = member.save_until(|| blocks.replace(blocks.get() + 1) == 5);
     assert!(matches!(result, Err(Error::Disk(error)) if error.kind() == ErrorKind::TimedOut));
     assert!(!member.has_cache());
 }
