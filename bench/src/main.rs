@@ -77,7 +77,7 @@ with --only leases, which takes --rounds (1) and --seconds (300), too:
   --leases N   the number of leases (100000)
 with --only threads or sizing, which run only our server and take --kubernetes, too:
   --nodes N    the size of the Kubernetes cluster (100000, 500)
-  --gigabytes N  store at most so much, without changing the rates (0.3, all)
+  --gigabytes N  store at most so many whole gigabytes, without changing the rates (0.3, all)
 with --only sizing, which takes --rounds (1) and --seconds (125), too:
   --endpoints URL,...  use this empty cluster, with $ETCDCTL_CACERT, $ETCDCTL_CERT and $ETCDCTL_KEY
 --only links takes --rounds (3), and --seconds (15) for each load";

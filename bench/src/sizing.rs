@@ -72,10 +72,13 @@ async fn measure_remote(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Meas
         Result::Ok(Client::connect(if is_secure { config.tls(tls.clone()) } else { config }).await?)
     };
     // The load overwrites the keys of Kubernetes, and compacts the history of all keys.
-    if connect(0).await?.get("").prefix().count_only().await?.count > 0 {
-        return Err(
-            "the cluster has keys; --endpoints needs a new one that nothing else uses".into()
-        );
+    // A wrong endpoint must show before anything is stored.
+    for (server, endpoint) in setup.endpoints.iter().enumerate() {
+        eprintln!("bench: connecting to {endpoint}");
+        if connect(server).await?.get("").prefix().count_only().await?.count > 0 {
+            let cause = "the cluster has keys; --endpoints needs a new one that nothing else uses";
+            return Err(cause.into());
+        }
     }
     drive(setup, &start(setup, connect).await?, outcome).await
 }

@@ -123,7 +123,7 @@ impl IndexCache {
             files.disk.remove(&path)?;
         }
         if !matches!(start, Start::Ordinary) {
-            return Err(Error::InDoubt("this is not an ordinary restart"));
+            return Err(Error::InDoubt("--force-new-cluster or self-healing changes this start"));
         }
         let mut blocks = Blocks::new(file?);
         let len = blocks.file.len()?;
@@ -166,7 +166,7 @@ fn header(cluster: &Cluster, tx: &ReadTx, modified: u64) -> [(Vec<u8>, &'static 
         (member.concat(), "the index cache is from another member"),
         (
             commit.flat_map(u64::to_be_bytes).collect(),
-            "the database has changed since the index cache was saved",
+            "the database has changed since the index cache was saved, or was copied without its modification time",
         ),
     ]
 }
