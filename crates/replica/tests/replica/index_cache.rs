@@ -305,7 +305,9 @@ fn a_file_of_another_member_commit_or_kind_of_start_is_rejected() {
     assert!(reason(&member, Start::Ordinary, cluster(2, 9), MODIFIED).contains("another member"));
     assert!(reason(&member, Start::Ordinary, cluster(1, 8), MODIFIED).contains("another member"));
     assert!(reason(&member, Start::Ordinary, cluster(1, 9), 6).contains("has changed"));
-    assert!(reason(&member, Start::Forced, cluster(1, 9), MODIFIED).contains("--force-new-cluster"));
+    assert!(
+        reason(&member, Start::Forced, cluster(1, 9), MODIFIED).contains("--force-new-cluster")
+    );
     member.put("c".into(), 1, 0);
     member.commit();
     assert!(reason(&member, Start::Ordinary, cluster(1, 9), MODIFIED).contains("has changed"));
