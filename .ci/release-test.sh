@@ -36,7 +36,7 @@ set_version() {
     release=(bash .ci/release "v$1")
 }
 
-touch charts/quorate/values.yaml
+touch charts/quorate/values.yaml LICENSE NOTICE
 for program in buildah git helm; do stand_in "$program" </dev/null; done
 stand_in cargo <<'SCRIPT'
 mkdir -p target/dist/{image,linux-amd64}

@@ -73,6 +73,7 @@ packages_replace_it_during_writes() {
     install_while_writing /quorate.deb /etcd-server.deb
     etcd --version | grep quorate
     follows_policy
+    dpkg-deb --fsys-tarfile /quorate.deb | tar --extract --to-stdout ./usr/share/doc/quorate/NOTICE | grep 'The etcd Authors'
 }
 
 purging_etcd_server_keeps_data_and_settings() {

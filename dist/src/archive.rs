@@ -30,9 +30,8 @@ pub(crate) fn build(
         files::write(&dir.join(format!("README-{}.md", manual.program)), &manual.markdown())?;
     }
     files::copy_tracked(&harness::root().join("docs"), &dir.join("Documentation"))?;
-    for file in ["CHANGELOG.md", "LICENSE"] {
-        files::copy_source(file, &dir.join(file))?;
-    }
+    files::copy_source("CHANGELOG.md", &dir.join("CHANGELOG.md"))?;
+    files::copy_licence(&dir)?;
     files::write(&dir.join("THIRD-PARTY-LICENSES"), &sbom.licenses)?;
     files::write(&dir.join("sbom.cdx.json"), &sbom.json)?;
     files::write(&release.out.join(format!("{name}.cdx.json")), &sbom.json)?;

@@ -82,6 +82,7 @@ pub(crate) fn build_transitional(release: &Release) -> Result {
     }
     let version = format!("{EPOCH}{}", debian_version(VERSION));
     let dir = tree.join("usr/share/doc").join(TRANSITIONAL);
+    files::copy_source("NOTICE", &dir.join("NOTICE"))?;
     add_changelog(release, &dir, TRANSITIONAL, &version)?;
     let fields = format!(
         "\
@@ -125,6 +126,7 @@ fn add_manuals(manuals: &[Manual], share: &Path) -> Result {
 
 fn add_documents(release: &Release, sbom: &Sbom, dir: &Path) -> Result {
     files::copy_tracked(&harness::root().join("docs"), dir)?;
+    files::copy_source("NOTICE", &dir.join("NOTICE"))?;
     files::write(&dir.join("sbom.cdx.json"), &sbom.json)?;
     write_compressed(dir, "THIRD-PARTY-LICENSES", &sbom.licenses)?;
     write_compressed(dir, "NEWS", &files::read(&harness::root().join("CHANGELOG.md"))?)?;

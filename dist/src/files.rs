@@ -44,6 +44,11 @@ pub(crate) fn copy_source(from: &str, to: &Path) -> Result {
     copy(&harness::root().join(from), to)
 }
 
+/// Copies the licence, and the notice that the licence requires in each package, into `dir`.
+pub(crate) fn copy_licence(dir: &Path) -> Result {
+    ["LICENSE", "NOTICE"].into_iter().try_for_each(|file| copy_source(file, &dir.join(file)))
+}
+
 /// Copies a directory of the repository. Files that git does not track stay out of a release.
 pub(crate) fn copy_tracked(from: &Path, to: &Path) -> Result {
     let names = git(&["-C", &from.to_string_lossy(), "ls-files", "-z"])?;

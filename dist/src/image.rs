@@ -45,6 +45,7 @@ pub(crate) fn build(release: &Release) -> Result {
     for name in ["passwd", "group"] {
         files::copy_source(&format!("dist/image/{name}"), &root.join("etc").join(name))?;
     }
+    files::copy_licence(&root.join("usr/share/doc").join(NAME))?;
     add_ca_certs(&root)?;
     add_zones(&root)?;
     files::normalize_modes(&root)?;

@@ -60,7 +60,7 @@ pub(crate) fn write_workspace(release: &Release, dir: &Path) -> Result {
         let listing = public.get(&package.name);
         let copy = dir.join("crates").join(&package.name);
         files::copy_tracked(package.dir(), &copy)?;
-        files::copy_source("LICENSE", &copy.join("LICENSE"))?;
+        files::copy_licence(&copy)?;
         files::write(&copy.join("README.md"), &readme(package, listing)?)?;
         files::write(
             &copy.join("Cargo.toml"),

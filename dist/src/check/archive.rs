@@ -22,6 +22,7 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
         ("README-etcdctl.md", "## etcdctl lease grant"),
         ("README-etcdutl.md", "--bump-revision"),
         ("Documentation/getting-started/install.md", CHECKSUMS),
+        ("NOTICE", "The etcd Authors"),
         ("THIRD-PARTY-LICENSES", "rustls@"),
         ("sbom.cdx.json", "pkg:cargo/rustls@"),
     ] {

@@ -30,6 +30,7 @@ pub(super) fn packaged(release: &Release) -> Result {
         let name = published_name(&package.name);
         let versioned = versioned(&package.name);
         files::extract(&release.out.join(format!("crates/{versioned}.crate")), &unpacked)?;
+        expect_text(&files::read(&unpacked.join(&versioned).join("NOTICE"))?, "The etcd Authors")?;
         set(section(&mut manifest, "dependencies"), &name, VERSION);
         let patches = section(section(&mut manifest, "patch"), "crates-io");
         set(section(patches, &name), "path", format!("../unpacked/{versioned}"));

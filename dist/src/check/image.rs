@@ -55,6 +55,7 @@ fn content(root: &Path) -> Result {
     let modes = output(tool("stat", root).arg("--printf=%a %u, ").args(dirs))?;
     expect_text(&modes, "1777 0, 1777 0, 755 0, 755 0, 700 0, 700 65532, ")?;
     expect_text(&files::read(&root.join("etc/passwd"))?, "\nnonroot:x:65532:65532:")?;
+    expect_text(&files::read(&root.join("usr/share/doc/quorate/NOTICE"))?, "The etcd Authors")?;
     let bundle = "etc/ssl/certs/ca-certificates.crt";
     let authorities = output(tool("openssl", root).args(["storeutl", "-noout", "-text", bundle]))?;
     expect_text(&authorities, "ISRG Root X1")
