@@ -5,13 +5,15 @@ use std::fmt::Write as _;
 use crate::table::{self, Row, digits};
 
 /// The title of each pair of bars, and the label of its row.
-const BARS: [(&str, &str); 4] = [
+const BARS: [(&str, &str); 5] = [
     ("CPU time", "CPU time of all members, s"),
+    ("Peak RSS", "peak RSS of a member, MB"),
     ("Peak anonymous memory", "peak anonymous memory of a member, MB"),
     ("p50 write latency", "p50 write latency, ms"),
     ("p99 write latency", "p99 write latency, ms"),
 ];
-const TITLE: &str = "Three members with mTLS under a Kubernetes workload (lower is better)";
+const TITLE: &str =
+    "Three members on two shared cores, under a model of Kubernetes (lower is better)";
 const HEADER_HEIGHT: usize = 48;
 const PAIR_HEIGHT: usize = 60;
 const BAR_LEFT: f64 = 290.0;

@@ -1,6 +1,6 @@
 //! A new cluster for one run, which leaves no process and no data behind.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use harness::process::{KillOnDrop, Signal};
 use harness::server::{Member, Server};
 use harness::usage::cpu_seconds;
 use harness::{Cluster, guard};
+use rustix::fs::{Advice, fadvise};
 use workload::PATIENCE;
 
 use crate::Side;
@@ -115,6 +116,15 @@ impl MeasuredCluster {
         Ok(started_at.elapsed())
     }
 
+    /// Like [`Self::restart`], with none of the members' files in the page cache.
+    pub(crate) fn cold_restart(&mut self) -> Result<Duration> {
+        self.kill_all();
+        for member in 0..self.len() {
+            drop_from_cache(&self.processes.member(member).dir)?;
+        }
+        self.restart()
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.processes.size()
     }
@@ -204,4 +214,14 @@ fn new_members(side: &Side, work: &Path, count: usize) -> Vec<Member> {
     let member =
         |number| Member::named(&format!("n{number}"), work.join(format!("{}-{number}", side.name)));
     (1..=count).map(member).collect()
+}
+
+/// Removes the files below `path` from the page cache.
+pub(crate) fn drop_from_cache(path: &Path) -> Result {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| drop_from_cache(&entry?.path()));
+    }
+    let file = File::open(path)?;
+    file.sync_all()?;
+    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
 }

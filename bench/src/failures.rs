@@ -40,14 +40,18 @@ fn stop(
     duration: Duration,
 ) -> Result<Vec<Measurement>> {
     let leader = block_on(cluster.leader())?;
-    let (writes, ()) = steady::during(cluster, (leader + 1) % MEMBERS, || {
+    let (writes, stopped_at) = steady::during(cluster, (leader + 1) % MEMBERS, || {
         thread::sleep(duration / 5);
         cluster.signal(leader, signal)?;
+        let stopped_at = Instant::now();
         thread::sleep(duration);
-        Ok(())
+        Ok(stopped_at)
     })?;
+    let outage =
+        steady::first_success(&writes, stopped_at).ok_or("no later write has succeeded")?;
     let summary = Summary::of(&writes);
     Ok(vec![
+        measurement(format!("{title}: first successful write"), "s", outage.as_secs_f64()),
         measurement(format!("{title}: maximum latency"), "s", summary.longest / 1e3),
         measurement(format!("{title}: failed writes"), "count", summary.failed),
         measurement(format!("{title}: all writes"), "count", writes.len() as f64),

@@ -38,6 +38,7 @@ mod table;
 mod threads;
 mod tls;
 mod upkeep;
+mod values;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -95,10 +96,11 @@ const LONG_RUNS: [(&str, LongRun); 3] =
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 13] = [
+const SCENARIOS: [(&str, Scenario); 14] = [
     ("kubernetes", kubernetes::run),
     ("pgo", kubernetes::run),
     ("stalls", stalls::run),
+    ("values", values::run),
     ("nodes", nodes::run),
     ("pages", pages::run),
     ("neighbours", neighbours::run),

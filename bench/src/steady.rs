@@ -21,15 +21,25 @@ use crate::upkeep::{VALUE, connect, key};
 const INTERVAL: Duration = Duration::from_millis(5);
 /// Puts and reads alternate at this interval, so there are 1,000 of each per second.
 const MIXED_INTERVAL: Duration = Duration::from_micros(500);
+/// Stands for the latency of a request that has timed out. The time until its error is a setting
+/// of the server, and not a measurement.
+const TIMED_OUT: Duration = Duration::MAX;
 
 /// One write of the client. Each has a key of its own.
 pub(crate) struct Write {
     key: String,
     /// When it was due, after the first one.
     pub(crate) time: Duration,
-    /// From when it was due until its response or its error.
+    due: Instant,
+    /// From when it was due until its response or its error, or [`TIMED_OUT`].
     took: Duration,
     has_failed: bool,
+}
+
+/// The time from `instant` until the first response to a write that was due after it and succeeded.
+pub(crate) fn first_success(writes: &[Write], instant: Instant) -> Option<Duration> {
+    let succeeded = writes.iter().filter(|write| !write.has_failed && write.due >= instant);
+    succeeded.map(|write| write.due - instant + write.took).min()
 }
 
 /// The latencies of some writes in milliseconds, including those that have failed.
@@ -67,8 +77,10 @@ pub(crate) fn during<T: Send>(
                 let key = format!("{prefix}{number:09}");
                 let put = client.put(key.as_str(), VALUE);
                 async move {
-                    let has_failed = put.await.is_err();
-                    Write { key, time: INTERVAL * number, took: due.elapsed(), has_failed }
+                    let error = put.await.err();
+                    let has_timed_out = error.as_ref().is_some_and(is_timeout);
+                    let took = if has_timed_out { TIMED_OUT } else { due.elapsed() };
+                    Write { key, time: INTERVAL * number, due, took, has_failed: error.is_some() }
                 }
             };
             let (writes, result) = repeat_during(scope, work, INTERVAL, start).await?;
@@ -76,6 +88,12 @@ pub(crate) fn during<T: Send>(
             Ok((writes, result))
         })
     })
+}
+
+fn is_timeout(error: &client::Error) -> bool {
+    use api::Error::{Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail};
+    let timeouts = [Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail];
+    error.code() == Code::DeadlineExceeded || timeouts.into_iter().any(|timeout| error.is(timeout))
 }
 
 /// Puts and reads random keys among the first `keys` for as long as `work` runs on another thread.
@@ -167,12 +185,17 @@ async fn request(client: &Client, key: &str, is_put: bool) -> client::Result<()>
     }
 }
 
-/// p50, p99, p99.9 and the maximum in milliseconds, by the nearest rank.
+/// p50, p99, p99.9 and the maximum in milliseconds, by the nearest rank. A request that has timed
+/// out takes infinitely long.
 pub(crate) fn percentiles(latencies: &mut [Duration]) -> [f64; 4] {
     latencies.sort_unstable();
     [500, 990, 999, 1000].map(|per_mille| {
         let rank = (latencies.len() * per_mille).div_ceil(1000);
-        latencies.get(rank.saturating_sub(1)).map_or(f64::NAN, |took| took.as_secs_f64() * 1e3)
+        match latencies.get(rank.saturating_sub(1)) {
+            None => f64::NAN,
+            Some(&TIMED_OUT) => f64::INFINITY,
+            Some(took) => took.as_secs_f64() * 1e3,
+        }
     })
 }
 
@@ -185,5 +208,21 @@ mod tests {
         let mut latencies: Vec<_> = (1..=2000).rev().map(Duration::from_secs).collect();
         assert_eq!(percentiles(&mut latencies), [1000e3, 1980e3, 1998e3, 2000e3]);
         assert_eq!(percentiles(&mut latencies[..1]), [1e3; 4]);
+        latencies[0] = TIMED_OUT;
+        assert_eq!(percentiles(&mut latencies)[2..], [1999e3, f64::INFINITY]);
+    }
+
+    #[test]
+    fn only_a_later_write_that_succeeds_ends_an_outage() {
+        let start = Instant::now();
+        let write = |due, took, has_failed| {
+            let [time, took] = [due, took].map(Duration::from_secs);
+            Write { key: String::new(), time, due: start + time, took, has_failed }
+        };
+        let writes =
+            [write(0, 2, false), write(2, 1, true), write(3, 9, false), write(4, 1, false)];
+        let failure = start + Duration::from_secs(1);
+        assert_eq!(first_success(&writes, failure), Some(Duration::from_secs(4)));
+        assert_eq!(first_success(&writes[..2], failure), None);
     }
 }

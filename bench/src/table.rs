@@ -31,7 +31,7 @@ impl Row {
         let medians = [self.baseline, self.candidate].map(text);
         let Some(ranges) = self.spread else { return medians };
         std::array::from_fn(|side| match ranges[side] {
-            [lowest, _] if lowest.is_nan() => medians[side].clone(),
+            [lowest, _] if !lowest.is_finite() => medians[side].clone(),
             [lowest, highest] => {
                 format!("{} ({} to {})", medians[side], text(lowest), text(highest))
             }
@@ -80,13 +80,30 @@ pub(crate) fn cell(value: f64, unit: &str) -> String {
     if unit == "count" && !value.is_nan() { value.to_string() } else { digits(value) }
 }
 
-/// The number with three significant digits, or a dash if it was not measured.
+/// The number with three significant digits, or a dash if it was not measured. The latency of a
+/// request that has timed out is infinite.
 pub(crate) fn digits(value: f64) -> String {
     match value {
         v if v.is_nan() => "-".to_owned(),
+        f64::INFINITY => "timed out".to_owned(),
         v if v >= 100.0 => format!("{v:.0}"),
         v if v >= 10.0 => format!("{v:.1}"),
         v if v >= 1.0 => format!("{v:.2}"),
         v => format!("{v:.3}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_has_no_figure_and_no_ratio() {
+        let line = |baseline, candidate| {
+            let spread = Some([[baseline; 2], [candidate; 2]]);
+            Row { spread, ..Row::new(String::new(), "s", baseline, candidate) }.line("a")
+        };
+        assert_eq!(line(f64::INFINITY, 2.0), "| a | timed out | 2.00 (2.00 to 2.00) | - |");
+        assert_eq!(line(2.0, f64::INFINITY), "| a | 2.00 (2.00 to 2.00) | timed out | - |");
     }
 }

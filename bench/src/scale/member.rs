@@ -1,6 +1,6 @@
 //! Measures what a member does with a filled data directory.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use harness::process;
 use harness::server::{Member, Server, http_post, initial_cluster};
 use harness::usage::anonymous_memory;
-use rustix::fs::{Advice, fadvise};
 
 use super::{Result, with_client};
+use crate::cluster::drop_from_cache;
 use crate::median;
 
 /// With the default pause of 10 ms between its steps, a compaction would measure little but the
@@ -149,14 +149,4 @@ fn median_start(measure: impl FnMut() -> Result<Start>) -> Result<Start> {
     let mut starts = repeat(measure)?;
     starts.sort_by(|a, b| a.seconds.total_cmp(&b.seconds));
     Ok(starts[starts.len() / 2])
-}
-
-/// Removes the files below `path` from the page cache.
-fn drop_from_cache(path: &Path) -> Result {
-    if path.is_dir() {
-        return fs::read_dir(path)?.try_for_each(|entry| drop_from_cache(&entry?.path()));
-    }
-    let file = File::open(path)?;
-    file.sync_all()?;
-    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
 }
