@@ -8,7 +8,7 @@ readonly DEFAULT_MINUTES_MAX=25
 # With the first minute, this is twice the limit of a wait in a test, so a wait that fails can still say what it has waited for.
 readonly SLOW_TEST_SECONDS_MAX=180
 # The cheapest come first.
-readonly CHECKS=(toolchain fmt tidy site workflow deny)
+readonly CHECKS=(toolchain fmt markdown tidy site workflow deny)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # The default run has no time for an optimised build. Its samples of the long suites use the programs that the tests have built.
 # In each list the long steps that wait come first, so that the short ones fill the gaps. `lint` is the first to compute, because
@@ -35,7 +35,7 @@ readonly PART_OPTIMISED=(toolchain tests-optimised)
 # The workflow also runs this part for each push to main, and so before any tag.
 readonly PART_SHIPPED=(toolchain static static-{conformance,cases,faults})
 
-# What some steps never read. Only `tidy`, `site` and the packages read the pages of BACKGROUND.
+# What some steps never read. Only the checks and the packages read the pages of BACKGROUND.
 readonly BACKGROUND='ARCHITECTURE.md CONTRIBUTING.md docs/internals docs/reference/large-databases.md docs/reference/performance.md'
 readonly DOCUMENTS='docs *.md'
 readonly CRATES_TESTS='crates/*/tests/*.rs'
@@ -142,6 +142,9 @@ step_keep() { bash .ci/dependencies.sh keep "$target" "$cache/dependencies"; }
 
 step fmt 2m 'rustfmt would change nothing' --ignores "$DOCUMENTS"
 step_fmt() { cargo fmt --all --check -- --color never || { echo 'To format the code, run: cargo fmt --all'; false; }; }
+
+step markdown 3m 'mdformat would change nothing' --ignores '*.rs'
+step_markdown() { bash .ci/markdown --check || { echo 'To format the documents, run: .ci/markdown'; false; }; }
 
 step tidy 3m 'the rules of this repository'
 step_tidy() { cargo xtask tidy; }

@@ -15,18 +15,20 @@ const INTRODUCTION: &str = "\
 
 A setting can be given in three ways:
 
-| as | example | rule |
-|---|---|---|
-| a flag | `--data-dir=one` | If a flag is repeated, the last value wins. Feature gates accumulate. |
-| an environment variable | `ETCD_DATA_DIR=one` | The flag's name in upper case, prefixed with `ETCD_`. Startup fails if both the flag and the variable are set. |
-| a key of `--config-file` | `data-dir: one` | The file is YAML or JSON, and replaces all flags and environment variables except [`max-cluster-version`](../tasks/migration.md#pin-the-cluster-version). A key like `a.b` stands for `a: {b: ...}`. |
+- As a flag: `--data-dir=one`. If a flag is repeated, the last value wins. Feature gates accumulate.
+- As an environment variable: `ETCD_DATA_DIR=one`. Startup fails if the flag is set, too.
+- As a key of `--config-file`: `data-dir: one`. The file is YAML or JSON, and replaces all flags and
+  environment variables except
+  [`max-cluster-version`](../tasks/migration.md#pin-the-cluster-version). A key like `a.b` stands
+  for `a: {b: ...}`.
 
-Durations are written like `100ms` or `1h30m`. Lists are comma-separated. A setting whose name ends in `-bytes` takes a
-unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a flag or variable. An unknown flag is a fatal error; an unknown variable or key
-causes a warning.
+Durations are written like `100ms` or `1h30m`. Lists are comma-separated. A setting whose name ends
+in `-bytes` takes a unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a
+flag or variable. An unknown flag is a fatal error; an unknown variable or key causes a warning.
 
-The last column lists exceptions. Settings marked *changeable* can [be changed at runtime](settings.md), and all others need a restart.
-etcd refuses to start with a flag marked *not in etcd*.
+Each entry has the name, then `=` and the default if there is one, and the type and exceptions in
+parentheses. Settings marked *changeable* can [be changed at runtime](settings.md), and all others
+need a restart. etcd refuses to start with a flag marked *not in etcd*.
 ";
 
 #[test]
@@ -46,9 +48,12 @@ fn the_reference_page_is_current() {
     if env::var_os("UPDATE").is_some() {
         fs::write(PAGE, &page).expect("the page is written");
     }
+    // The formatter of Markdown decides where the lines break.
+    let is_current = |written: String| written.split_whitespace().eq(page.split_whitespace());
     assert!(
-        fs::read_to_string(PAGE).is_ok_and(|written| written == page),
-        "docs/reference/configuration.md differs from the table; run `UPDATE=1 cargo test -p settings`"
+        fs::read_to_string(PAGE).is_ok_and(is_current),
+        "docs/reference/configuration.md differs from the table; \
+         run `UPDATE=1 cargo test -p settings && .ci/markdown`"
     );
 }
 
@@ -58,8 +63,7 @@ fn reference_page() -> String {
     let mut seen = BTreeSet::new();
     for heading in listed().map(|setting| setting.heading).filter(|heading| seen.insert(*heading)) {
         let _ = writeln!(page, "\n## {heading}\n");
-        page += "| setting | type | default | description | notes |\n|---|---|---|---|---|\n";
-        page.extend(listed().filter(|setting| setting.heading == heading).map(row));
+        page.extend(listed().filter(|setting| setting.heading == heading).map(entry));
     }
     let ignored = settings::all().filter(|setting| setting.is_ignored());
     let ignored: Vec<String> = ignored.map(|setting| code(setting.name)).collect();
@@ -67,16 +71,13 @@ fn reference_page() -> String {
     page + &ignored.join(", ") + ".\n"
 }
 
-fn row(setting: &Declaration) -> String {
-    let description = setting.description().replace('|', "\\|");
-    let cells = [
-        code(setting.name),
-        type_name(setting.kind),
-        code(setting.default),
-        description,
-        notes(setting),
-    ];
-    format!("| {} |\n", cells.join(" | "))
+fn entry(setting: &Declaration) -> String {
+    let name = match setting.default {
+        "" => code(setting.name),
+        default => code(&format!("{}={default}", setting.name)),
+    };
+    let description = setting.description().replace('*', "\\*");
+    format!("- {name} ({}): {description}\n", notes(setting))
 }
 
 fn type_name(kind: Kind) -> String {
@@ -89,7 +90,7 @@ fn type_name(kind: Kind) -> String {
         Kind::List | Kind::Names => "list",
         Kind::Urls => "list of URLs",
         Kind::Choice(choices) => {
-            return choices.iter().map(|choice| code(choice)).collect::<Vec<_>>().join(", ");
+            return choices.iter().map(|choice| code(choice)).collect::<Vec<_>>().join(" or ");
         }
     };
     name.to_owned()
@@ -104,7 +105,8 @@ fn notes(setting: &Declaration) -> String {
         (setting.sources == Sources::NotInFile, "not in the file"),
     ];
     let labels = labels.into_iter().filter(|(applies, _)| *applies);
-    let mut notes: Vec<String> = labels.map(|(_, label)| label.to_owned()).collect();
+    let mut notes = vec![type_name(setting.kind)];
+    notes.extend(labels.map(|(_, label)| label.to_owned()));
     if let Some(key) = setting.file_key().filter(|key| key != setting.name) {
         notes.push(format!("key {}", code(&key)));
     }
@@ -112,5 +114,5 @@ fn notes(setting: &Declaration) -> String {
 }
 
 fn code(text: &str) -> String {
-    if text.is_empty() { String::new() } else { format!("`{text}`") }
+    format!("`{text}`")
 }

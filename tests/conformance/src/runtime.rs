@@ -261,6 +261,7 @@ mod tests {
             include_str!("../../../docs/reference/differences.md"),
             include_str!("../../../docs/internals/differences.md"),
         ];
+        let pages = pages.map(|page| page.split_whitespace().collect::<Vec<_>>().join(" "));
         let lines = list.lines().filter(|line| !line.starts_with('#'));
         for (_, quote) in lines.filter_map(|line| line.split_once(" | ")) {
             assert!(pages.iter().any(|page| page.contains(quote)), "no page says {quote:?}");

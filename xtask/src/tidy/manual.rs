@@ -1,4 +1,5 @@
-//! Rules that keep the manual in operators' words, and reachable from its index and from messages.
+//! Rules that keep the manual in operators' words, readable in a terminal, and reachable from its
+//! index and from messages.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,6 +12,8 @@ const INDEX: &str = "docs/README.md";
 const INTERNALS: &str = "docs/internals/";
 /// Names of the code's parts that mean nothing to an operator.
 const INTERNAL_TERMS: [&str; 6] = ["front door", "core", "reactor", "promise", "piece", "pieces"];
+/// The formatter cannot wrap a table's row. A longer one holds prose, which reads better as a list.
+const ROW_COLUMNS_MAX: usize = 160;
 
 /// Checks the pages below `docs`, and all that leads to a page.
 pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
@@ -25,6 +28,7 @@ pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
             continue;
         }
         check_links(text, &anchors, &mut report);
+        check_rows(&text.content, &mut report);
         let Some(name) = text.path.strip_prefix("docs/") else { continue };
         if text.path != INDEX && !index.contains(&format!("]({name}")) {
             report(1, format!("{INDEX} does not lead to this page"));
@@ -121,6 +125,14 @@ fn quoted_section<'a>(line: &'a str, page: &str) -> Option<&'a str> {
     Some(section.trim_end_matches('\\'))
 }
 
+fn check_rows(page: &str, report: &mut impl FnMut(usize, String)) {
+    for (number, line) in prose(page) {
+        if line.trim_start().starts_with('|') && line.chars().count() > ROW_COLUMNS_MAX {
+            report(number, format!("shorten this row to {ROW_COLUMNS_MAX} columns, or use a list"));
+        }
+    }
+}
+
 /// Checks that a page has no insiders' words outside its code.
 fn check_words(page: &str, report: &mut impl FnMut(usize, String)) {
     for (number, line) in prose(page) {
@@ -172,6 +184,15 @@ mod tests {
             "b.rs:3: docs/tasks/b.md has no section \"D\"",
         ];
         assert_eq!(reported, expected);
+    }
+
+    #[test]
+    fn a_table_has_short_rows() {
+        let row = |columns: usize| format!("| {} |\n", "µ".repeat(columns - 4));
+        let long = row(ROW_COLUMNS_MAX + 1);
+        let page = format!("{}{long}```text\n{long}```\n", row(ROW_COLUMNS_MAX));
+        let expected = "a.md:2: shorten this row to 160 columns, or use a list";
+        assert_eq!(findings(&[("a.md", &page)]), [expected]);
     }
 
     #[test]

@@ -209,6 +209,7 @@ fn generated_chains_verify_as_in_go() {
 fn each_difference_is_documented() {
     let page =
         fs::read_to_string(format!("{ROOT}/docs/reference/differences.md")).expect("the page");
+    let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
     for Difference { row, .. } in DIFFERENCES {
         assert!(page.contains(row), "docs/reference/differences.md has no row about {row:?}");
     }

@@ -11,7 +11,7 @@ use super::support::Setup;
 
 impl Setup {
     /// Writes a private key to a file as `age-keygen` does, and returns its public key.
-    #[expect(deprecated, reason = "X25519 keys are those that age-keygen makes by default")]
+    #[expect(deprecated, reason = "existing stores use X25519 keys")]
     pub(crate) fn make_key(&self, file: &str) -> String {
         let key = age::x25519::Identity::generate();
         let text =
