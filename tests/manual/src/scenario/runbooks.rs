@@ -132,15 +132,22 @@ pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) ->
 }
 
 pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    machines.admin(
+        "etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable",
+    )?;
     machines.crash("m2")?;
     machines.crash("m3")?;
     await_alert(machines, "EtcdNoQuorum")?;
+    let login =
+        "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl --user root:secret endpoint status";
+    machines.expect(login, "context deadline exceeded")?;
     machines.admin("curl -sS --fail http://10.0.0.1:2381/livez")?;
     machines.expect("curl -sS http://10.0.0.1:2381/health", "RAFT NO LEADER")?;
 
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(QUORUM, "Recover from quorum loss (no leader)")?;
-    machines.eventually("etcdctl put /written alone")?;
+    machines.eventually("etcdctl --user root:secret put /written alone")?;
+    machines.admin("etcdctl auth disable; etcdctl user delete root")?;
     for substitutions in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
         for step in JOIN {
             reader.follow_with(REPLACE, step, substitutions)?;
