@@ -48,8 +48,11 @@ fn the_reference_page_is_current() {
     if env::var_os("UPDATE").is_some() {
         fs::write(PAGE, &page).expect("the page is written");
     }
-    // The formatter of Markdown decides where the lines break.
-    let is_current = |written: String| written.split_whitespace().eq(page.split_whitespace());
+    // The formatter of Markdown decides where the lines break, and escapes what then begins one.
+    let words = |text: &str| -> Vec<String> {
+        text.split_whitespace().map(|word| word.replace('\\', "")).collect()
+    };
+    let is_current = |written: String| words(&written) == words(&page);
     assert!(
         fs::read_to_string(PAGE).is_ok_and(is_current),
         "docs/reference/configuration.md differs from the table; \

@@ -21,8 +21,8 @@ const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testdata/chains
 
 /// A reason to reject what Go accepts.
 struct Difference {
-    /// Words of its row in `docs/reference/differences.md`.
-    row: &'static str,
+    /// Words of its entry in `docs/reference/differences.md`.
+    entry: &'static str,
     /// The maximum number of chains in 10,000 that it may explain, so that it cannot hide a bug.
     share_max: usize,
     /// Gets the text of our error.
@@ -30,34 +30,38 @@ struct Difference {
 }
 
 const DIFFERENCES: [Difference; 7] = [
-    Difference { row: "curve P-224", share_max: 150, applies: |_, error| error.ends_with("P-224") },
-    Difference { row: "RSA key below 2,048 bits", share_max: 150, applies: |case, _| case.weak },
     Difference {
-        row: "RSA key above 8,192 bits",
+        entry: "curve P-224",
+        share_max: 150,
+        applies: |_, error| error.ends_with("P-224"),
+    },
+    Difference { entry: "RSA key below 2,048 bits", share_max: 150, applies: |case, _| case.weak },
+    Difference {
+        entry: "RSA key above 8,192 bits",
         share_max: 75,
         applies: |case, _| {
             certificates(&case.roots).any(|certificate| certificate.key().rsa_bits() > Some(8192))
         },
     },
     Difference {
-        row: "Ed25519 key of small order",
+        entry: "Ed25519 key of small order",
         share_max: 35,
         applies: |case, error| {
             case.about.contains("small-order Ed25519") && error.contains("Ed25519 verification")
         },
     },
     Difference {
-        row: "more than 32 certificates",
+        entry: "more than 32 certificates",
         share_max: 150,
         applies: |case, error| case.chain.len() > 17 && error.contains("the chain is too long"),
     },
     Difference {
-        row: "ASN.1 tag",
+        entry: "ASN.1 tag",
         share_max: 10,
         applies: |_, error| error.contains("unknown/unsupported ASN.1 DER tag"),
     },
     Difference {
-        row: "RSA-PSS whose lengths",
+        entry: "RSA-PSS whose lengths",
         share_max: 10,
         applies: |case, error| case.about.contains("PSS") && error.contains("unimplemented"),
     },
@@ -128,7 +132,7 @@ impl Case {
             .find(|difference_rule| (difference_rule.applies)(self, &error.to_string()));
         if self.error.is_empty() {
             return difference
-                .map(|difference_rule| difference_rule.row)
+                .map(|difference_rule| difference_rule.entry)
                 .ok_or_else(|| format!("only we refuse: {error}"));
         }
         let is_own_rule = difference.is_some() || self.has_short_key();
@@ -198,9 +202,9 @@ fn generated_chains_verify_as_in_go() {
     // The sample has each kind of chain once, however rare it is, so the shares say nothing about
     // it.
     if generated.is_some() {
-        for Difference { row, share_max, .. } in DIFFERENCES {
-            let explained = totals.get(row).copied().unwrap_or(0);
-            assert!(explained * 10_000 <= share_max * count, "{explained} chains: {row}");
+        for Difference { entry, share_max, .. } in DIFFERENCES {
+            let explained = totals.get(entry).copied().unwrap_or(0);
+            assert!(explained * 10_000 <= share_max * count, "{explained} chains: {entry}");
         }
     }
 }
@@ -210,7 +214,7 @@ fn each_difference_is_documented() {
     let page =
         fs::read_to_string(format!("{ROOT}/docs/reference/differences.md")).expect("the page");
     let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
-    for Difference { row, .. } in DIFFERENCES {
-        assert!(page.contains(row), "docs/reference/differences.md has no row about {row:?}");
+    for Difference { entry, .. } in DIFFERENCES {
+        assert!(page.contains(entry), "docs/reference/differences.md has no entry about {entry:?}");
     }
 }
