@@ -67,7 +67,7 @@ globalThis.searchKeywords = {
   'tasks/standby':
     'dr site, secondary datacenter, asynchronous replication, active passive, read replica, site failover, failback',
   'tasks/upgrade':
-    'update quorate, new version, latest release, rolling upgrade, zero downtime upgrade, patch update, upgrade order, revert failed upgrade, previous release, parent must have at least 2 children',
+    'update quorate, new version, latest release, rolling upgrade, zero downtime upgrade, patch update, upgrade order, revert failed upgrade, previous release',
   'reference/activity':
     'audit log, audit trail, who deleted key, who changed, log all requests, client ip address, hot keys, busiest clients, top talkers, which client sends most traffic, count watchers, slow query log',
   'reference/backup':
@@ -91,6 +91,8 @@ globalThis.searchKeywords = {
     'read db file offline, inspect snapshot contents, view keys without running server, decode wal entries, etcd-dump-logs, etcd-dump-db, bbolt boltdb browser, buckets, auger, snapshot status, offline defrag, forensics, surgery',
   'reference/integrity':
     'page checksums, background scrub, detect silent corruption, bit rot detection, data integrity, damaged page, sealed, zfs btrfs, database from another cluster',
+  'reference/known-issues':
+    'parent must have at least 2 children, old version, affected versions, which build',
   'reference/large-databases':
     'maximum database size, 8gb limit, storage capacity, how much data, millions of keys, max number of keys, scalability, sharding, pagination, slow startup big db, follower lagging behind, catch up, sending database snapshot',
   'reference/leadership':
