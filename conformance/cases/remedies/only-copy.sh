@@ -35,6 +35,8 @@ repairs
 
 run 1 "${wal[@]}" --scrub-interval 1s
 serves 1
+# A commit that meets the damage stops the member. A snapshot commits the entries of the startup first.
+etcdctl snapshot save committed.db
 overwrite "$(db 1)" saved wrong
 logs 1 'found a damaged page'
 # The cache has the damage, too.
