@@ -16,7 +16,8 @@ const INTRODUCTION: &str = "\
 A setting can be given in three ways:
 
 - As a flag: `--data-dir=one`. If a flag is repeated, the last value wins. Feature gates accumulate.
-- As an environment variable: `ETCD_DATA_DIR=one`. Startup fails if the flag is set, too.
+- As an environment variable: `ETCD_DATA_DIR=one`, which is `ETCD_` and the flag's name in upper
+  case. Startup fails if the flag is set, too.
 - As a key of `--config-file`: `data-dir: one`. The file is YAML or JSON, and replaces all flags and
   environment variables except
   [`max-cluster-version`](../tasks/migration.md#pin-the-cluster-version). A key like `a.b` stands
