@@ -1,6 +1,5 @@
-//! `--only values`: the work that grows with the size of the values, where quorate gains least. It
-//! verifies the checksum of each page that a compaction frees, and it reads the whole database
-//! after a crash, as etcd does.
+//! `--only values`: the work that grows with the size of the values. quorate verifies the checksum
+//! of each page that a compaction frees, and reads the whole database after a crash, as etcd does.
 
 use std::time::Instant;
 

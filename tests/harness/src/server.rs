@@ -24,7 +24,7 @@ const WAIT: Wait = Wait::new(Duration::from_secs(40));
 /// How many of the latest free ports stay reserved. Each takes a file descriptor.
 const RESERVED_PORTS: usize = 300;
 
-/// The number of a [`Port`], which stays reserved until [`RESERVED_PORTS`] others have followed.
+/// The number of a [`Port`], which stays reserved until `RESERVED_PORTS` others have followed.
 pub fn free_port() -> u16 {
     static RESERVED: Mutex<VecDeque<Port>> = Mutex::new(VecDeque::new());
     let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
