@@ -124,7 +124,12 @@ impl FailpointCluster {
 
     /// Triggers a failpoint. The member must exit and recover.
     fn hit_failpoint(&mut self, point: &str, trigger: Trigger) -> Result<(), String> {
-        let leader = self.cluster.leader()?;
+        let mut leader = self.cluster.leader()?;
+        if trigger == Trigger::Snapshot {
+            // A leader may still keep the log for the receiver of its last snapshot, which would
+            // then need no other.
+            leader = self.move_leader(leader)?;
+        }
         let target = if trigger == Trigger::PutOnLeader { leader } else { (leader + 1) % 3 };
         if trigger == Trigger::Snapshot {
             self.cluster.kill(target);
@@ -142,6 +147,15 @@ impl FailpointCluster {
         self.wait_for_panic(target)?;
         self.launch(target, "")?;
         self.cluster.wait_healthy(target)
+    }
+
+    /// Transfers leadership to the next member, and returns that member.
+    fn move_leader(&self, leader: usize) -> Result<usize, String> {
+        let next = (leader + 1) % 3;
+        let target_id = self.status(next)?.header.unwrap_or_default().member_id;
+        let request = pb::MoveLeaderRequest { target_id };
+        self.call::<_, pb::MoveLeaderResponse>(leader, "Maintenance/MoveLeader", &request)?;
+        Ok(next)
     }
 
     fn trigger(&self, trigger: Trigger, target: usize, leader: usize) -> Result<(), String> {
