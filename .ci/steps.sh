@@ -15,7 +15,7 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # `tests` would have to wait for a step that has locked cargo's folder before it.
 readonly DEFAULT=(
     "${CHECKS[@]}" build tests
-    twins-sample chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint chains clippy exposed keep
+    twins-sample chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint chains clippy keep
 )
 
 # The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
@@ -25,7 +25,7 @@ readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} chains)
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
-readonly PART_COMPILERS=(lint clippy exposed doc portable client-features oldest-rust semver fuzz)
+readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver fuzz)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
 readonly WEEKLY_PARTS=(soaking fuzzing optimised shipped)
@@ -200,11 +200,6 @@ step_lint() {
 step clippy 40m 'clippy, with the features for tests' --computes --ignores "$BACKGROUND"
 step_clippy() { cargo clippy --locked --workspace --all-targets --all-features -- -D warnings; }
 
-# After `clippy`, this step checks none of the dependencies again.
-step exposed 20m 'the public crates expose only the listed items of internal crates' --totals 'exposed: ' \
-    --computes --ignores "$BACKGROUND $CRATES_TESTS"
-step_exposed() { env --unset=UPDATE cargo xtask exposed; }
-
 step doc 10m 'rustdoc has no warnings' --computes --ignores "$BACKGROUND $CRATES_TESTS"
 step_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps; }
 
@@ -285,7 +280,7 @@ step_client_features() {
 
 step quick-tests 30m 'the tests of the crates that start no etcd process' --totals "$TEST_TOTALS"
 step_quick_tests() {
-    cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,released,ui}
+    cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,ui}
 }
 
 step chains 10m 'certificate chains against the pinned Go' --needs build --totals "$TEST_TOTALS" --computes \

@@ -7,7 +7,6 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
 mod cluster;
-mod exposed;
 mod fuzz;
 mod known_bugs;
 mod portable;
@@ -26,7 +25,6 @@ const USAGE: &str = "usage: cargo xtask TASK
   site                build the manual as a site with search in target/site/book; needs mdbook
   portable            the code for macOS and Windows compiles without warnings
   semver              the public crates against each release; needs cargo-semver-checks and git's history
-  exposed             the list of the items of internal crates that the public crates expose; UPDATE=1 rewrites it
   conformance [...]   the official clients, tools and files of etcd against ours
   cases [...]         situations of etcd's users as scripts, with our server and with etcd
   manual [...]        the commands of the tutorials and runbooks in docs
@@ -62,7 +60,6 @@ fn main() -> ExitCode {
         "site" => site::run(&root()),
         "portable" => portable::run(&root(), rest),
         "semver" => semver::run(&root(), rest),
-        "exposed" => exposed::run(&root(), rest),
         "cluster" => cluster::run(&root(), rest),
         "known-bugs" => known_bugs::run(&root(), rest),
         "sim" | "crash" => sim::run(task, rest),

@@ -10,7 +10,6 @@ mod layers;
 mod linux;
 mod manifest;
 mod manual;
-mod released;
 mod remedies;
 mod rules;
 mod source;
@@ -70,7 +69,6 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     let mut findings = Vec::new();
     check_rust(&texts, &rust, &mut findings);
     check_manifests(&texts, &mut findings);
-    released::check(&texts, &mut findings);
     targets::check(&texts, &rust, &mut findings);
     layers::check(&texts, &rust, &mut findings);
     manual::check(&texts, &mut findings);

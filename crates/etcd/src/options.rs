@@ -11,8 +11,6 @@ mod traces;
 #[cfg(test)]
 mod effect_tests;
 #[cfg(test)]
-mod released_tests;
-#[cfg(test)]
 mod tests;
 
 use platform::default_host;

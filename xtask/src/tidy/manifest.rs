@@ -35,7 +35,6 @@ const RANKS: &[&[&str]] = &[
         "plain-client",
         "power",
         "raft-scripts",
-        "released",
         "robustness",
         "soak",
         "suite",

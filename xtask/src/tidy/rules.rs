@@ -5,7 +5,7 @@ use std::path::Path;
 use super::Finding;
 use super::manifest::{DETERMINISTIC, PARKING_LOT, PARKING_LOT_USERS};
 use super::source::{Mention, Source, mentions};
-use super::{released, words};
+use super::words;
 
 /// The maximum number of lines of code in a file, without its tests.
 const FILE_LINES_MAX: usize = 1000;
@@ -130,16 +130,11 @@ pub(crate) fn check_rust(
             words::check_line(comment).into_iter().for_each(|message| report(number, message));
         }
     }
-    if !path.starts_with(released::FROZEN_DIR) {
-        for number in wide_comments(&source.prose) {
-            report(number, format!("wrap this comment at {COMMENT_WIDTH_MAX} columns"));
-        }
-        for number in packed_tuples(&source.code) {
-            report(
-                number,
-                "several statements packed into a tuple: write one on a line".to_owned(),
-            );
-        }
+    for number in wide_comments(&source.prose) {
+        report(number, format!("wrap this comment at {COMMENT_WIDTH_MAX} columns"));
+    }
+    for number in packed_tuples(&source.code) {
+        report(number, "several statements packed into a tuple: write one on a line".to_owned());
     }
     if is_test {
         return;
