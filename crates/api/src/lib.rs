@@ -27,12 +27,12 @@
 pub mod canonical;
 pub mod error;
 pub mod frame;
+pub mod http;
 pub mod internal;
 pub mod json;
 pub mod key_value;
 pub mod loggable;
 pub mod otlp;
-pub mod page;
 pub mod path;
 pub mod range;
 pub mod reflection;

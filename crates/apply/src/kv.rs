@@ -95,7 +95,7 @@ pub(crate) fn read_error(err: mvcc::Error) -> api::Error {
         mvcc::Error::Compacted => api::Error::Compacted,
         mvcc::Error::Future => api::Error::FutureRev,
         mvcc::Error::Retired => api::Error::Timeout,
-        err @ (mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. }) => {
+        err @ (mvcc::Error::Backend(_) | mvcc::Error::Corrupted { .. }) => {
             panic!("reading the store: {err}")
         }
     }

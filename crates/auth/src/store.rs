@@ -60,7 +60,7 @@ pub enum RestoreError {
     Backend(#[from] backend::Error),
     /// A record does not contain a valid user or role.
     #[error("failed to unmarshal {message} {name:?}: {reason}")]
-    Damaged {
+    Corrupted {
         /// The type that the record should have: `authpb.User` or `authpb.Role`.
         message: &'static str,
         /// The record's key.
@@ -170,7 +170,7 @@ fn decode_records<M: Message + Default>(
             }
             (Err(reason), _) => {
                 let name = String::from_utf8_lossy(key).into_owned();
-                records = Err(RestoreError::Damaged { message, name, reason });
+                records = Err(RestoreError::Corrupted { message, name, reason });
                 ControlFlow::Break(())
             }
             _ => ControlFlow::Break(()),

@@ -51,9 +51,9 @@ impl Committed {
 pub enum CommitStep {
     /// A few dozen records were deleted from their pages, in memory. This occurs repeatedly for a
     /// compaction's batch.
-    RowsRemoved,
+    RecordsRemoved,
     /// The batch's records are on their pages, in memory.
-    RowsSet,
+    RecordsSet,
     /// Pages that have become too small are merged. Next, pages are split and written.
     PagesMerged,
 }
@@ -134,9 +134,14 @@ impl<D: Disk> Committer<D> {
             if self.has_buckets && batch.overlay.bucket(bucket).iter_from(b"").next().is_none() {
                 continue;
             }
-            batch.overlay.write(bucket, &mut tx, |_| true, || on_step(CommitStep::RowsRemoved))?;
+            batch.overlay.write(
+                bucket,
+                &mut tx,
+                |_| true,
+                || on_step(CommitStep::RecordsRemoved),
+            )?;
         }
-        on_step(CommitStep::RowsSet);
+        on_step(CommitStep::RecordsSet);
         tx.rebalance()?;
         on_step(CommitStep::PagesMerged);
         tx.commit()?;

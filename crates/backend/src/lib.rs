@@ -23,7 +23,6 @@ mod backend;
 mod bucket;
 mod committer;
 mod defrag;
-mod deprecated;
 mod hash;
 mod last_request;
 mod overlay;
@@ -36,16 +35,12 @@ pub use backend::{
     AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
     ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
 };
-#[deprecated(note = "renamed to `CorruptedPage`")]
-pub use bolt::CorruptedPage as Hole;
 pub use bolt::{CorruptedPage, Leaves};
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use defrag::defrag_space;
 pub use hash::{hash, skip_local};
 pub use last_request::LastRequest;
-#[deprecated(note = "renamed to `Record`")]
-pub use reader::Record as Row;
 pub use reader::{Reader, Record};
 pub use repair::PageRepairer;
 pub use scrubber::Scrubber;
@@ -83,7 +78,7 @@ pub enum Error {
 
 fn advice(error: &bolt::Error) -> &'static str {
     match error {
-        bolt::Error::Damaged(_) => {
+        bolt::Error::Corrupted(_) => {
             "; no member starts on this file. `etcdctl doctor` says how to repair a running member, and `etcdutl verify` a stopped one"
         }
         bolt::Error::Disk { source, .. } if platform::is_disk_full(source) => {

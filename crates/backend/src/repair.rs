@@ -36,7 +36,7 @@ impl PageRepairer {
     }
 
     /// Repairs as many pages as possible from one source, and returns them. `fetch` sends a request
-    /// to the source's [`Reader::rows_for`], and returns `None` if there is no response.
+    /// to the source's [`Reader::records_for`], and returns `None` if there is no response.
     ///
     /// # Errors
     /// If the disk fails. The process must stop then.
@@ -98,7 +98,7 @@ impl Reader {
     /// Serves a [`PageRepairer`]'s request from the database file, with at most one leaf's worth of
     /// records. If this database is also corrupted, the response ends at the corruption.
     #[must_use]
-    pub fn rows_for(&self, request: &[u8]) -> Bytes {
+    pub fn records_for(&self, request: &[u8]) -> Bytes {
         let [name, from, to] = fields(request).take(4).collect::<Vec<_>>()[..] else {
             return Bytes::new();
         };

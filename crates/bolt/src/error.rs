@@ -19,7 +19,7 @@ pub enum Error {
     },
     /// The file is corrupted.
     #[error(transparent)]
-    Damaged(Box<Corruption>),
+    Corrupted(Box<Corruption>),
     /// Another process, or another handle of this one, has the file open.
     #[error("{}: the database is in use", .0.display())]
     Locked(PathBuf),
@@ -62,13 +62,13 @@ impl Error {
     /// `page`.
     pub(crate) fn into_corruption(self, path: &Path, page: u64) -> Corruption {
         match self {
-            Self::Damaged(corruption) => *corruption,
+            Self::Corrupted(corruption) => *corruption,
             other => Corruption { path: path.to_owned(), page, what: other.to_string() },
         }
     }
 
     #[cold]
     pub(crate) fn corrupted(path: &Path, page: u64, reason: impl Into<String>) -> Self {
-        Self::Damaged(Box::new(Corruption { path: path.to_owned(), page, what: reason.into() }))
+        Self::Corrupted(Box::new(Corruption { path: path.to_owned(), page, what: reason.into() }))
     }
 }

@@ -102,7 +102,7 @@ impl Image {
             if let Some(page) = corrupted_pages.into_iter().next() {
                 // A retry must hit the same corruption.
                 self.scrub = Scrub::from_page(Medium::Map, &page);
-                return Err(Error::Damaged(Box::new(page.damage)));
+                return Err(Error::Corrupted(Box::new(page.damage)));
             }
         }
         Ok(())

@@ -44,7 +44,6 @@ mod checksums;
 mod compact;
 mod cursor;
 mod db;
-mod deprecated;
 mod error;
 mod find_many;
 mod free_pages;
@@ -73,8 +72,6 @@ pub use check::{Scope, check, check_scope, check_with};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
 pub use db::{Db, Options, open_for_repair, open_locked, open_read_only, read_file};
-#[deprecated(note = "renamed to `Corruption`")]
-pub use error::Corruption as Damage;
 pub use error::{Corruption, Error};
 pub use free_pages::FreePages;
 pub use freelist::free_pages;
@@ -84,8 +81,6 @@ pub use leaves::Leaves;
 pub use read::{Bucket, ReadTx};
 pub use readahead::Readahead;
 pub use repair::LEAF_PAGES_MAX;
-#[deprecated(note = "renamed to `CorruptedPage`")]
-pub use scrub::CorruptedPage as Hole;
 pub use scrub::{CorruptedPage, Medium, Scrub};
 pub use shape::{MalformedPage, malformed_pages};
 pub use stats::{BucketStats, PageStats, Stats, stats};

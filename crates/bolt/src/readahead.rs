@@ -172,7 +172,8 @@ mod tests {
             self.0.map().len()
         }
 
-        fn slice(&self, offset: u64, len: usize) -> &[u8] {
+        #[expect(unsafe_code, reason = "the trait's method is unsafe")]
+        unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
             self.0.mapped(offset, len)
         }
 

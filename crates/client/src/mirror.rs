@@ -115,10 +115,6 @@ pub struct BaseStream {
     read_task: StepTask<(GetResponse, Pager)>,
 }
 
-/// The former name of [`BaseStream`].
-#[deprecated(note = "renamed to `BaseStream`")]
-pub type Base = BaseStream;
-
 impl BaseStream {
     /// Returns the next chunk, or `None` after the last.
     ///

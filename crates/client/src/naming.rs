@@ -247,14 +247,10 @@ impl State {
     }
 }
 
-// Existing applications may rely on these auto traits, which the inner `Client` does not implement.
-// A panic leaves a client as usable as any of its clones.
+// The inner `Client` does not implement these auto traits, but a panic leaves a client as usable
+// as any of its clones.
 impl UnwindSafe for EndpointWatcher {}
 impl RefUnwindSafe for EndpointWatcher {}
-
-/// The former name of [`EndpointWatcher`].
-#[deprecated(note = "renamed to `EndpointWatcher`")]
-pub type Endpoints = EndpointWatcher;
 
 impl EndpointWatcher {
     /// Returns the next changes. The first ones add the endpoints that exist already. If the

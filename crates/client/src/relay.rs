@@ -3,8 +3,6 @@
 //! A [`Relay`] uses the connections of a [`Client`] and its retry policy, but sends the token of
 //! the downstream client. It passes messages on as bytes, without decoding them.
 
-#[cfg(feature = "tls")]
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,15 +12,11 @@ use api::service::Rpc;
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType, skip_field};
 use prost::{DecodeError, Message};
-#[cfg(feature = "tls")]
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
 use crate::call::{CallOptions, Method, Progress};
 use crate::channel::ResponseStream;
 use crate::{Client, Error, Kv, Op, OpResponse};
-#[cfg(feature = "tls")]
-use crate::{channel::Socket, endpoint::Target};
 
 /// The retry policy of a relayed RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,30 +138,6 @@ pub fn status(error: Error) -> Status {
 #[must_use]
 pub fn connection_error(client: &Client) -> Option<String> {
     client.caller().balancer.connection_failure().map(|reason| reason.to_string())
-}
-
-/// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt
-/// the connection. Returns the socket and the endpoint's authority.
-#[cfg(feature = "tls")]
-#[deprecated(note = "use `Client::http` for a member's pages")]
-pub async fn connect(
-    client: &Client,
-    endpoint: &str,
-    tls: &tls::Options,
-) -> io::Result<(impl AsyncRead + AsyncWrite + Unpin + use<>, String)> {
-    let target = Target::parse(endpoint).map_err(io::Error::other)?;
-    let connector = if client.caller().is_secure(endpoint) {
-        Some(tls::Connector::new(tls, &[]).map_err(io::Error::other)?)
-    } else {
-        None
-    };
-    let socket =
-        Socket::connect_for_http(&target, connector.as_ref(), client.caller().connect_timeout())
-            .await;
-    Ok((
-        socket.map_err(|error| io::Error::other(error.to_string()))?,
-        target.authority().to_owned(),
-    ))
 }
 
 /// Any message, in its encoded form.

@@ -52,7 +52,7 @@ impl Alarms {
             }
         })?;
         match corrupted_key {
-            Some(key) => Err(RestoreError::Damaged {
+            Some(key) => Err(RestoreError::Corrupted {
                 bucket: "alarm",
                 key,
                 reason: "not an alarm".to_owned(),

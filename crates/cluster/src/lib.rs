@@ -53,8 +53,6 @@ pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_l
 pub use reconfiguration::{Connected, ReconfigurationError};
 pub use repair::{Correction, LoggedMembers};
 pub use restart_readiness::ReadyPeer;
-#[deprecated(note = "renamed to `ReadyPeer`")]
-pub use restart_readiness::ReadyPeer as Partner;
 pub use urls::{InitialError, Url};
 pub use v2store::is_loadable_v2_store;
 pub use version::Version;

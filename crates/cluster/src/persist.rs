@@ -26,7 +26,7 @@ pub enum RestoreError {
     Backend(#[from] backend::Error),
     /// A record is not what etcd writes.
     #[error("couldn't read {bucket} from backend: key {key:?}: {reason}")]
-    Damaged {
+    Corrupted {
         /// The bucket's name.
         bucket: &'static str,
         /// The record's key.
@@ -38,7 +38,7 @@ pub enum RestoreError {
 
 fn corrupted(bucket: &'static str, key: &[u8], reason: impl ToString) -> RestoreError {
     let key = String::from_utf8_lossy(key).into_owned();
-    RestoreError::Damaged { bucket, key, reason: reason.to_string() }
+    RestoreError::Corrupted { bucket, key, reason: reason.to_string() }
 }
 
 fn parse_member_key(key: &[u8]) -> Result<u64, String> {

@@ -1,8 +1,6 @@
 //! Whether a membership change would endanger the quorum. etcd checks this before it proposes the
 //! change.
 
-use std::time::Duration;
-
 use raft::{ConfChange, ConfChangeType};
 
 use crate::{Cluster, Member, is_majority};
@@ -105,20 +103,6 @@ impl Cluster {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Runs the checks of [`Cluster::check_reconfiguration`], and ignores the duration.
-    ///
-    /// # Errors
-    /// See [`ReconfigurationError`].
-    #[deprecated(note = "use `check_reconfiguration`")]
-    pub fn check_change(
-        &self,
-        change: &ConfChange,
-        connected: impl Fn(u64) -> Connected,
-        _steady_for: Duration,
-    ) -> Result<(), ReconfigurationError> {
-        self.check_reconfiguration(change, connected)
     }
 
     fn count_voters(&self, is_counted: impl Fn(&Member) -> bool) -> VoterCount {

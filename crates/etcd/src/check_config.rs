@@ -185,5 +185,5 @@ fn check_options(options: &Options) -> Vec<Problem> {
         }
         problem
     };
-    options.config.launch_errors(&launch_options).into_iter().map(problem).collect()
+    options.config.preflight(&launch_options).into_iter().map(problem).collect()
 }

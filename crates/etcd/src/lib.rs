@@ -31,9 +31,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread;
 use std::time::Duration;
 
-use server::log::{Journal, List};
-use server::settings::SettingsCall;
-use server::{LaunchError, LaunchOptions, Member, MemberNotice, systemd};
+use daemon::log::{Journal, List};
+use daemon::systemd;
+use rpc::SettingsCall;
+use server::{LaunchError, LaunchOptions, Member, MemberNotice};
 use tracing::{error, info, warn};
 
 use crate::commandline::UsageError;
@@ -110,7 +111,7 @@ pub fn main() -> ExitCode {
             ExitCode::from(EXIT_USAGE)
         }
         Err(OptionsError::Variables { message, names }) => {
-            let _ = server::log::init(&server::log::LogOptions::default());
+            let _ = daemon::log::init(&daemon::log::LogOptions::default());
             let advice = format!(
                 "remove the flag, or remove the variable with `unset {}`. `etcd check-config FLAGS` checks the result without starting",
                 names.replace(',', " ")
@@ -232,7 +233,7 @@ fn run(binary: &str, arguments: &[String], mut options: Options) -> ExitCode {
     };
     let launch_options = LaunchOptions::default()
         .with_extra_settings(options.extra_settings)
-        .with_pages(options::debug_endpoints(&options.values).with_settings(settings_tx))
+        .with_debug_endpoints(options::debug_endpoints(&options.values).with_settings(settings_tx))
         .with_forced_setting(options.values.get(&settings::table::FORCE_NEW_CLUSTER))
         .reporting_to_systemd(true);
     let purge = ImmediatePurge::enable();
@@ -295,7 +296,7 @@ fn prepare_process(
         }
     };
     exit_on_panic(restarter.clone(), is_self_healing);
-    if let Err(err) = server::log::report_bus_errors() {
+    if let Err(err) = daemon::log::report_bus_errors() {
         warn!(error = %err, "cannot catch SIGBUS; it will end the member without a line in the log");
     }
     Some((signals, immediate_exit, restarter))
@@ -379,7 +380,7 @@ fn open_log(binary: &str, options: &mut Options) -> io::Result<()> {
         options.log_to_stderr();
         None
     });
-    server::log::init_with_journal(&options.log, journal)
+    daemon::log::init_with_journal(&options.log, journal)
 }
 
 /// An event for the main thread.

@@ -9,11 +9,12 @@ use std::sync::mpsc::Receiver;
 use std::thread;
 
 use platform::fs;
-use server::Config;
-use server::settings::{
-    Reconfigurer, SettingsCall, SettingsRefusal, SettingsReply, SettingsRights,
+use rpc::{
+    SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsCall, SettingsRefusal,
+    SettingsReply, SettingsRights,
 };
-use server::settings::{SettingChange, SettingValue, SettingsAction, SettingsAnswer};
+use server::Config;
+use server::settings::Reconfigurer;
 use settings::types::Optional;
 use settings::{Declaration, Given, Kind, Setting, Source, Values, table};
 use tracing::{info, warn};
@@ -63,7 +64,7 @@ impl LiveSettings {
     }
 
     fn handle_request(&mut self, call: SettingsCall) {
-        let SettingsCall { action, requester, force, rights, answer: responder, .. } = call;
+        let SettingsCall { action, requester, force, rights, answer: responder } = call;
         let result = match &action {
             SettingsAction::List => Ok(self.list().into()),
             SettingsAction::Set(requested) => {
@@ -214,7 +215,7 @@ impl LiveSettings {
         }
         self.values = values;
         // The change is logged at the more verbose of the old and new levels.
-        server::log::set_level(log_options.level.max(server::log::level()));
+        daemon::log::set_level(log_options.level.max(daemon::log::level()));
         for SettingChange { name, from, to } in &changed {
             info!(name, from, to, "changed a setting");
             if to.is_empty() && CRL_SETTINGS.iter().any(|setting| setting.name == *name) {
@@ -234,7 +235,7 @@ impl LiveSettings {
         for warning in &warnings {
             warn!("{warning}");
         }
-        server::log::set_level(log_options.level);
+        daemon::log::set_level(log_options.level);
         Ok(SettingsReply::from(SettingsAnswer::Changed { changed, need_restart })
             .with_warnings(warnings))
     }

@@ -13,9 +13,10 @@ mod effect_tests;
 #[cfg(test)]
 mod tests;
 
+use daemon::log::{LogOptions, Output};
 use platform::default_host;
-use server::log::{LogOptions, Output};
-use server::{Config, DebugPages};
+use rpc::DebugEndpoints;
+use server::Config;
 use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, table};
 
 use crate::commandline::{self, UsageError};
@@ -173,8 +174,8 @@ pub(crate) fn prefix_quota_warnings(rules: &str) -> impl Iterator<Item = String>
 }
 
 /// The options of the `/debug` HTTP endpoints.
-pub(crate) fn debug_endpoints(values: &Values) -> DebugPages {
-    DebugPages::default()
+pub(crate) fn debug_endpoints(values: &Values) -> DebugEndpoints {
+    DebugEndpoints::default()
         .enabled(values.get(&table::ENABLE_DEBUG_PAGES))
         .allowing_tls_path_changes(values.get(&table::ALLOW_TLS_PATH_CHANGES))
 }

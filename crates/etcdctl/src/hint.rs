@@ -4,7 +4,7 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use client::{ConnectError, ConnectErrorKind, TlsFailure};
 use dial::proxy::{Destination, Failure, Protocol, Proxies};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -148,14 +148,15 @@ fn describe_endpoint(peer: &Peer, probe_timeout: Duration) -> String {
 
 /// Determines the kind of server with plain HTTP requests.
 async fn probe(address: &str, probe_timeout: Duration) -> io::Result<ProbeResult> {
-    let result = get(address, PeerPage::Version.path(), probe_timeout)
+    let result = get(address, PeerEndpoint::Version.path(), probe_timeout)
         .await?
         .map_or(ProbeResult::NoResponse, |response| classify(&response));
     if result != ProbeResult::ClientPort {
         return Ok(result);
     }
     // Both ports of a member serve `/version`, but only the peer port serves this path.
-    let response = get(address, PeerPage::Probe.path(), probe_timeout).await?.unwrap_or_default();
+    let response =
+        get(address, PeerEndpoint::Probe.path(), probe_timeout).await?.unwrap_or_default();
     let status = response.split(|byte| *byte == b' ').nth(1);
     Ok(if status == Some(b"200") { ProbeResult::PeerPort } else { ProbeResult::ClientPort })
 }

@@ -69,7 +69,7 @@ impl LockTimeout {
                         }
                         thread::sleep(LOCK_RETRY);
                     }
-                    Err(backend::Error::Bolt(error @ bolt::Error::Damaged(_))) => {
+                    Err(backend::Error::Bolt(error @ bolt::Error::Corrupted(_))) => {
                         return Err(Failure::from(error).with_commands(corruption::unreadable));
                     }
                     result => return Ok(result?),
@@ -121,7 +121,7 @@ pub(crate) fn open_for_repair(
 ) -> Result<(Option<bolt::ReadTx>, WalLock)> {
     timeout.retry(|| {
         let file = match path.is_regular_file().then(|| bolt::open_for_repair(&OsDisk, path)) {
-            Some(Err(bolt::Error::Damaged(_))) => None,
+            Some(Err(bolt::Error::Corrupted(_))) => None,
             file => file.transpose()?,
         };
         Ok((file, lock_wal(path, wal_dir)?))

@@ -48,7 +48,7 @@ pub enum RestoreError {
     Backend(#[from] backend::Error),
     /// A record does not contain a valid lease.
     #[error("failed to Unmarshal lease proto item; lease ID={0}")]
-    Damaged(String),
+    Corrupted(String),
 }
 
 /// Writes a lease to the backend.
@@ -101,7 +101,7 @@ impl Lessor {
             },
         )?;
         if let Some(id) = corrupted_id {
-            return Err(RestoreError::Damaged(id));
+            return Err(RestoreError::Corrupted(id));
         }
         let reader = Reader::default();
         *reader.0.write() = table;

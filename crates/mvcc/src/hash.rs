@@ -69,7 +69,7 @@ impl Hasher {
 
 /// Returns the revision of a record, and whether the record is a tombstone.
 pub(crate) fn parse_revision_key(key: &[u8]) -> Result<(Rev, bool), Error> {
-    Rev::from_key(key).ok_or(Error::Damaged { bucket: "key", what: "a key is not a revision" })
+    Rev::from_key(key).ok_or(Error::Corrupted { bucket: "key", what: "a key is not a revision" })
 }
 
 /// Hashes all records up to `revision`, except those that the compaction to the compact revision

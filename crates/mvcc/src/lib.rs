@@ -65,7 +65,7 @@ pub enum Error {
     Backend(#[from] backend::Error),
     /// The backend holds a record that etcd would not write. That is handled like corruption.
     #[error("mvcc: damaged row in bucket {bucket}: {what}")]
-    Damaged {
+    Corrupted {
         /// The bucket's name.
         bucket: &'static str,
         /// What is wrong with the record.
@@ -78,6 +78,6 @@ impl Error {
     /// transient.
     #[must_use]
     pub fn is_corruption(&self) -> bool {
-        matches!(self, Self::Backend(_) | Self::Damaged { .. })
+        matches!(self, Self::Backend(_) | Self::Corrupted { .. })
     }
 }

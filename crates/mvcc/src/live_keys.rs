@@ -60,7 +60,7 @@ impl LiveKeys {
             }
             let record = reader.backend.get(Bucket::Key, &rev.to_key())?;
             let record =
-                record.ok_or(Error::Damaged { bucket: "key", what: "a key has no row" })?;
+                record.ok_or(Error::Corrupted { bucket: "key", what: "a key has no row" })?;
             visit(rev, &decode(&record)?);
             bytes += record.len();
         }

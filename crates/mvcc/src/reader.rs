@@ -197,7 +197,7 @@ impl Reader {
 
     #[cold]
     pub(crate) fn record_error(&self, error: &Error) {
-        if matches!(error, Error::Damaged { .. }) {
+        if matches!(error, Error::Corrupted { .. }) {
             self.shared.saw_corruption.store(true, Ordering::Relaxed);
         }
     }

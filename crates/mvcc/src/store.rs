@@ -80,7 +80,7 @@ impl Store {
         let highest_compact_rev = finished_rev.into_iter().chain(scheduled_rev).max();
         let current_rev = highest_compact_rev.map_or(revision, |rev| rev.max(revision));
         if current_rev > REVISION_MAX {
-            return Err(Error::Damaged { bucket: "key", what: "an implausibly large revision" });
+            return Err(Error::Corrupted { bucket: "key", what: "an implausibly large revision" });
         }
         let compact_rev = finished_rev.unwrap_or(NEVER_COMPACTED);
         let shared = Arc::new(Shared::new(index, current_rev, compact_rev));
@@ -211,6 +211,6 @@ pub(crate) fn read_compact_rev(
     };
     match Rev::from_key(&value) {
         Some((rev, false)) => Ok(Some(rev.main)),
-        _ => Err(Error::Damaged { bucket: "meta", what: "a compaction mark is not a revision" }),
+        _ => Err(Error::Corrupted { bucket: "meta", what: "a compaction mark is not a revision" }),
     }
 }

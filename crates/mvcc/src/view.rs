@@ -395,7 +395,7 @@ pub(crate) fn decode(record: &[u8]) -> Result<KeyValueRef<'_>, Error> {
     #[cfg(test)]
     crate::meter::count(|cost| cost.decoded += 1);
     KeyValueRef::decode(record)
-        .map_err(|_| Error::Damaged { bucket: "key", what: "a value is not a KeyValue" })
+        .map_err(|_| Error::Corrupted { bucket: "key", what: "a value is not a KeyValue" })
 }
 
 pub(crate) fn rev_of(key: &[u8; REV_KEY_BYTES]) -> Rev {

@@ -202,7 +202,7 @@ pub enum Kind {
     Denied(api::Error),
     /// The watcher was cancelled because of corrupted records. Its stream must fail, so that the
     /// client resumes at another member.
-    Damaged,
+    Corrupted,
     /// No events: everything up to the header's revision has been sent.
     Progress,
     /// Events; never empty.

@@ -4,34 +4,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A clock, from which `server` and the simulator read the time to pass it to the core
 /// as an argument.
-///
-/// A clock must implement [`Clock::monotonic`] and [`Clock::unix_time`], or their former names. The
-/// compiler does not check this: each name calls the other by default, so that clocks and callers
-/// may use either.
 pub trait Clock: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// Time since an origin of the clock's choice; never goes back.
-    #[expect(deprecated, reason = "a clock may implement only the former name")]
-    fn monotonic(&self) -> Duration {
-        self.now_mono()
-    }
-
+    fn monotonic(&self) -> Duration;
     /// Time since the Unix epoch; may jump.
-    #[expect(deprecated, reason = "a clock may implement only the former name")]
-    fn unix_time(&self) -> Duration {
-        self.now_wall()
-    }
-
-    /// The former name of [`Clock::monotonic`].
-    #[deprecated(note = "renamed to `monotonic`")]
-    fn now_mono(&self) -> Duration {
-        self.monotonic()
-    }
-
-    /// The former name of [`Clock::unix_time`].
-    #[deprecated(note = "renamed to `unix_time`")]
-    fn now_wall(&self) -> Duration {
-        self.unix_time()
-    }
+    fn unix_time(&self) -> Duration;
 }
 
 /// The operating system's clocks.
@@ -94,28 +71,4 @@ pub fn uptime() -> Duration {
     Duration::from_millis(unsafe {
         windows_sys::Win32::System::SystemInformation::GetTickCount64()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Clock, Duration};
-
-    #[derive(Clone, Debug)]
-    struct WithFormerNames;
-
-    impl Clock for WithFormerNames {
-        fn now_mono(&self) -> Duration {
-            Duration::from_secs(1)
-        }
-
-        fn now_wall(&self) -> Duration {
-            Duration::from_secs(2)
-        }
-    }
-
-    #[test]
-    fn a_clock_that_implements_the_deprecated_methods_supports_the_new_ones() {
-        assert_eq!(WithFormerNames.monotonic(), Duration::from_secs(1));
-        assert_eq!(WithFormerNames.unix_time(), Duration::from_secs(2));
-    }
 }

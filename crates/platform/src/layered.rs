@@ -24,7 +24,7 @@ pub enum Call<'a> {
     Exists,
     /// [`Disk::sync_dir`].
     SyncDir,
-    /// [`File::read_at`], [`File::read_uncached_at`] or [`File::read_from_disk_at`].
+    /// [`File::read_at`] or [`File::read_from_disk_at`].
     ReadAt,
     /// [`File::write_all_at`] or [`File::append_for_sync`].
     WriteAllAt {
@@ -198,10 +198,6 @@ impl<F: File, L: Layer> File for LayeredFile<F, L> {
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.around(Call::ReadAt, |file| file.read_at(buf, offset))
-    }
-
-    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.around(Call::ReadAt, |file| file.read_uncached_at(buf, offset))
     }
 
     fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {

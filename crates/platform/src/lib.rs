@@ -21,7 +21,6 @@
 mod bus_error;
 mod cached_read;
 mod clock;
-mod copies;
 pub mod default_host;
 #[cfg(unix)]
 mod exit;
@@ -207,15 +206,9 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     }
 
     /// Like [`File::read_exact_at`], but from the disk itself instead of the page cache, where the
-    /// system can do that.
-    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.read_exact_at(buf, offset)
-    }
-
-    /// Like [`File::read_uncached_at`], and returns the reason if the bytes may have come from a
-    /// cache all the same.
+    /// system can do that. Returns the reason if the bytes may have come from a cache all the same.
     fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
-        self.read_uncached_at(buf, offset).map(|()| None)
+        self.read_exact_at(buf, offset).map(|()| None)
     }
 
     /// Reads exactly `buf.len()` bytes or fails with `UnexpectedEof`.
@@ -240,24 +233,14 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// The bytes that are at `offset` now, which must lie inside the file. Later writes do not
-    /// change them: the maps of this crate return a copy, and keep it until they are dropped.
-    ///
-    /// # Panics
-    /// If the range is outside the map.
-    #[deprecated = "each range that is read stays in memory; use `File::read_exact_at` or `Map::slice_unchecked`"]
-    fn slice(&self, offset: u64, len: usize) -> &[u8];
-    /// The bytes at `offset`, without a copy. A map that wraps another should forward this method.
+    /// The bytes at `offset`, without a copy.
     ///
     /// # Safety
     /// While the slice exists, the range lies inside the file and is not written.
     ///
     /// # Panics
     /// If the range is outside the map.
-    unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
-        #[expect(deprecated, reason = "a map that has only that method keeps working")]
-        self.slice(offset, len)
-    }
+    unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8];
     /// Begins to read these bytes from the disk, without waiting for them. This is only a hint.
     fn prefetch(&self, _range: Range<u64>) {}
     /// Takes the pages that were read out of the process's resident memory. Slices stay valid. This

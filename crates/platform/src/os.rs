@@ -173,10 +173,6 @@ impl File for OsFile {
         retry_interrupted(|| native::read_at(&self.file, buf, offset))
     }
 
-    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.read_from_disk_at(buf, offset).map(drop)
-    }
-
     fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
         #[cfg(target_os = "linux")]
         if crate::is_linux() {

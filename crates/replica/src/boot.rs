@@ -287,7 +287,7 @@ impl<D: Disk> Opened<D> {
 /// If the database is corrupted and tiny, and there is no WAL, the first start was interrupted
 /// before the database was ever used.
 fn is_unused_database<D: Disk>(files: &Files<D>, error: &bolt::Error) -> Result<bool, wal::Error> {
-    if !matches!(error, bolt::Error::Damaged(_)) || wal::exists(&files.disk, &files.wal_dir)? {
+    if !matches!(error, bolt::Error::Corrupted(_)) || wal::exists(&files.disk, &files.wal_dir)? {
         return Ok(false);
     }
     let len = files.disk.open(&files.database_path(), Open::Read).and_then(|file| file.len());
@@ -306,7 +306,7 @@ pub fn accepts_learners(cluster: &Cluster, max_learners: usize) -> bool {
 /// The first corruption that was found.
 pub fn check_pages(start: &Start, database: &backend::Reader) -> Result<(), String> {
     match start {
-        Start::Damaged(_) | Start::Forced => Ok(()),
+        Start::Corrupted(_) | Start::Forced => Ok(()),
         _ => check_all_pages(database),
     }
 }

@@ -79,7 +79,7 @@ mod transport;
 
 pub use limits::Limits;
 pub use member::authenticator::{Login, LoginError, LoginOptions};
-pub use member::debug_endpoints::DebugPages;
+pub use member::debug_endpoints::DebugEndpoints;
 pub use member::id::{PEER_REACTOR, RequestIds, SERVER_REACTOR, Token, reactor_of};
 pub use member::inbox::{ConnectionPermit, Handshake, Inbox, ReactorMessage, Socket};
 pub use member::link::{ForwardedRequest, LeaderAnswer, LeaderRequest, Link, WatchInput};
@@ -96,5 +96,5 @@ pub use reactor::Reactor;
 pub use service::cluster::may_promote;
 pub use settings::{
     SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsCall, SettingsRefusal,
-    SettingsReply, SettingsRequest, SettingsRights,
+    SettingsReply, SettingsRights,
 };

@@ -245,7 +245,7 @@ fn store_error(error: &mvcc::Error) -> Status {
         mvcc::Error::Compacted => Error::Compacted.into(),
         mvcc::Error::Future => Error::FutureRev.into(),
         mvcc::Error::Retired => Status::new(Code::Unavailable, error.to_string()),
-        mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. } => {
+        mvcc::Error::Backend(_) | mvcc::Error::Corrupted { .. } => {
             tracing::error!(%error, "failed to read the backend");
             corruption_status()
         }

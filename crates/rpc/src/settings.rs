@@ -11,7 +11,6 @@ use crate::Requester;
 /// A request to `/debug/settings`, with its client's permissions. Its user has already been
 /// checked.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SettingsCall {
     /// What is requested.
     pub action: SettingsAction,
@@ -79,7 +78,6 @@ impl SettingsRights {
 
 /// The response to a [`SettingsCall`], which is sent as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct SettingsReply {
     /// The settings, or the changes.
     #[serde(flatten)]
@@ -108,7 +106,6 @@ impl From<SettingsAnswer> for SettingsReply {
 
 /// Why a [`SettingsCall`] has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SettingsRefusal {
     /// The request is invalid: status 400.
     Invalid(String),
@@ -131,19 +128,7 @@ impl fmt::Display for SettingsRefusal {
 
 impl std::error::Error for SettingsRefusal {}
 
-/// A [`SettingsCall`] without `force` and rights. Its user was checked, and so was the right to
-/// name the paths of TLS files.
-#[derive(Debug)]
-pub struct SettingsRequest {
-    /// What is requested.
-    pub action: SettingsAction,
-    /// The origin of the request, for the access log.
-    pub requester: Requester,
-    /// Takes the response, or the reason why nothing was changed. `None` if no client waits.
-    pub answer: Option<oneshot::Sender<Result<SettingsAnswer, String>>>,
-}
-
-/// What a [`SettingsRequest`] requests.
+/// What a [`SettingsCall`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SettingsAction {
     /// List the settings.
@@ -154,7 +139,7 @@ pub enum SettingsAction {
     Reload,
 }
 
-/// The response to a [`SettingsRequest`], which is sent as JSON.
+/// The main part of a [`SettingsReply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum SettingsAnswer {

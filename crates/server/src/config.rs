@@ -23,7 +23,6 @@ use apply::{AutoCompaction, DefragRatio};
 use cluster::Url;
 use replica::TimeLimits;
 use settings::{Values, table};
-use transport::TlsFiles;
 
 pub use self::access_log::AccessLogFile;
 pub use self::discovery::{Discovery, DiscoveryLogin, DiscoveryService};
@@ -109,8 +108,6 @@ pub struct Config {
     pub enable_grpc_gateway: bool,
     /// Whether gRPC's reflection service is served, which describes services and messages.
     pub enable_grpc_reflection: bool,
-    /// The certificate files for peer URLs with TLS. They take precedence over `peer_security`.
-    pub peer_tls: Option<TlsFiles>,
     /// The TLS options for connections between members.
     pub peer_security: tls::Options,
     /// Whether this member generates a self-signed certificate for peers if none is given.

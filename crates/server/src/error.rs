@@ -1,7 +1,6 @@
 //! Startup errors.
 
 mod advice;
-mod start_error;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,12 +8,11 @@ use std::path::{Path, PathBuf};
 use daemon::bind::BindError;
 
 pub(crate) use advice::disk_full;
-pub use start_error::StartError;
 
 /// The exit code of a Go program that panicked.
 const EXIT_PANIC: u8 = 2;
 
-/// Why [`crate::Member::try_launch`] failed. The messages go into the log line `discovery failed`.
+/// Why a member could not start. The messages go into the log line `discovery failed`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LaunchError {
@@ -168,29 +166,18 @@ mod tests {
 
     use cluster::{Cluster, InitialCluster, Version};
     use rustix::io::Errno;
+    use shell::MemberWords;
 
     use super::*;
     use crate::{AccessLogFile, Config, LaunchOptions, Member, Url};
 
-    /// Checks the advice and the exit code, and that the conversion to [`StartError`] keeps them
-    /// and the message. Without `advice`, the mistake is not a common one, and only [`LaunchError`]
-    /// names a command.
+    /// Checks the advice and the exit code. Without `advice`, any command will do.
     #[track_caller]
-    fn check(error: LaunchError, advice: Option<&str>, exit_code: u8) -> StartError {
-        let text = error.to_string();
-        let actual_advice = error.advice().expect("every error has advice");
-        assert!(actual_advice.contains(advice.unwrap_or("`")), "{text}: {actual_advice}");
-        assert_eq!(
-            actual_advice.contains("chown"),
-            advice == Some("chown"),
-            "{text}: {actual_advice}"
-        );
-        assert_eq!(error.exit_code(), exit_code, "{text}");
-        let start_error = StartError::from(error);
-        assert_eq!(start_error.to_string(), text);
-        assert_eq!(start_error.advice(), advice.and(Some(actual_advice)), "{text}");
-        assert_eq!(start_error.exit_code(), exit_code, "{text}");
-        start_error
+    fn check(error: LaunchError, advice: Option<&str>, exit_code: u8) {
+        let actual = error.advice(&MemberWords::default());
+        assert!(actual.contains(advice.unwrap_or("`")), "{error}: {actual}");
+        assert_eq!(actual.contains("chown"), advice == Some("chown"), "{error}: {actual}");
+        assert_eq!(error.exit_code(), exit_code, "{error}");
     }
 
     #[test]
@@ -202,7 +189,7 @@ mod tests {
             (LaunchError::TooManyLearners, Some("--max-learners")),
             (LaunchError::Join("too many learners".into()), None),
         ] {
-            assert!(matches!(check(error, advice, 1), StartError::Join(_)));
+            check(error, advice, 1);
         }
         let initial = InitialCluster::parse("a=http://127.0.0.1:1").expect("a member");
         check(initial.verify_join("b").expect_err("not listed").into(), Some("Set --name"), 1);
@@ -233,28 +220,28 @@ mod tests {
         let (mut backend, _) = opened.expect("a file in memory");
         cluster.set_version(Version::new(3, 99, 0), &mut backend);
         let text = cluster.verify_server_version(crate::VERSION).expect_err("too high");
-        let start_error = check(LaunchError::InvalidDowngrade(text.to_owned()), None, 2);
-        assert!(matches!(start_error, StartError::Unsupported(_)));
+        check(LaunchError::InvalidDowngrade(text.to_owned()), None, 2);
         check(LaunchError::Unsupported("version 3.8".into()), None, 1);
     }
 
     #[test]
     fn a_text_that_resembles_another_cause_decides_nothing() {
         let text = "invalid downgrade; has already been bootstrapped: bind: permission denied";
+        let words = MemberWords::default();
         for variant in
             [LaunchError::Unsupported, LaunchError::Join, LaunchError::Tls, LaunchError::Database]
         {
             let error = variant(text.to_owned());
             assert_eq!(
-                (error.advice(), error.exit_code()),
-                (variant(String::new()).advice(), 1),
+                (error.advice(&words), error.exit_code()),
+                (variant(String::new()).advice(&words), 1),
                 "{error:?}"
             );
         }
     }
 
     #[test]
-    fn a_launch_distinguishes_what_the_released_error_calls_listen() {
+    fn a_launch_tells_failures_of_ports_tls_tokens_and_the_access_log_apart() {
         let dir = tempfile::tempdir().expect("a directory");
         let urls = |text: &str| vec![Url::parse(text).expect("a URL")];
         let valid_config = || Config {
@@ -270,7 +257,7 @@ mod tests {
         let used_url = format!("http://{}", listener.local_addr().expect("an address"));
         let bind = launch(Config { listen_peer_urls: urls(&used_url), ..valid_config() });
         assert!(matches!(bind, LaunchError::Bind { kind: Some(io::ErrorKind::AddrInUse), .. }));
-        assert!(matches!(check(bind, Some("another process listens"), 1), StartError::Listen(_)));
+        check(bind, Some("another process listens"), 1);
 
         let tls =
             launch(Config { listen_peer_urls: urls("https://127.0.0.1:0"), ..valid_config() });
@@ -281,7 +268,7 @@ mod tests {
         let access_log = launch(Config { access_log: Some(file), ..valid_config() });
         assert!(matches!(access_log, LaunchError::AccessLog { .. }), "{access_log:?}");
         for error in [tls, login, access_log] {
-            assert!(matches!(check(error, None, 1), StartError::Listen(_)));
+            check(error, None, 1);
         }
     }
 }

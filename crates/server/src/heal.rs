@@ -91,7 +91,7 @@ fn is_corruption(error: &LaunchError) -> bool {
         LaunchError::Wal(
             Corrupt { .. } | NoSegment { .. } | SequenceGap { .. } | SnapshotNotFound,
         )
-        | LaunchError::Backend(backend::Error::Bolt(bolt::Error::Damaged(_)))
+        | LaunchError::Backend(backend::Error::Bolt(bolt::Error::Corrupted(_)))
         | LaunchError::Database(_) => true,
         LaunchError::Boot { source, .. } => {
             !matches!(source, BootError::Config(_) | BootError::Bootstrap(_))
@@ -130,7 +130,7 @@ impl CorruptionExit {
     /// Like [`CorruptionExit::exit`], for an error that may also be a failure of the disk.
     pub(crate) fn backend_failed(&self, context: &str, err: &backend::Error) -> ! {
         match err {
-            backend::Error::Bolt(bolt::Error::Damaged(_)) => self.exit(context, err),
+            backend::Error::Bolt(bolt::Error::Corrupted(_)) => self.exit(context, err),
             // On a volume that is too small, a commit can fail while the WAL is still trying to
             // preallocate its second segment.
             backend::Error::Bolt(bolt::Error::Disk { source, .. })

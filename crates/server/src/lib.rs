@@ -28,7 +28,7 @@
 //! println!("serving on {:?}", member.client_addresses());
 //! println!("at revision {}", member.status().revision());
 //! member.stop();
-//! # Ok::<(), server::StartError>(())
+//! # Ok::<(), server::LaunchError>(())
 //! ```
 //!
 //! | to | use |
@@ -58,7 +58,6 @@ mod member;
 mod monitors;
 mod peers;
 mod ports;
-mod process;
 mod shared;
 mod standby;
 mod start;
@@ -66,17 +65,19 @@ mod storage;
 mod test_cluster;
 mod threads;
 
-/// Changing the settings of a running member: directly with a
-/// [`Reconfigurer`](settings::Reconfigurer), and at the request of clients with
-/// [`Member::try_launch`].
+/// The settings that [`Config`] has no field for, and changes of settings while a member runs.
 pub mod settings {
     pub use ::settings::ExtraSettings;
-    pub use rpc::{
-        Requester, SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsCall,
-        SettingsRefusal, SettingsReply, SettingsRequest, SettingsRights,
-    };
 
     pub use crate::config::reconfigure::Reconfigurer;
+}
+
+/// The process log: lines with zap's keys, as etcd writes them. Times are in the time zone of `TZ`,
+/// or of the system.
+///
+/// `{"level":"info","ts":"…","caller":"server/member.rs:10","msg":"…", …}`
+pub mod log {
+    pub use daemon::log::{Format, LogOptions, Output, Rotation, flush, init};
 }
 
 pub use apply::{AutoCompaction, DefragRatio};
@@ -85,19 +86,14 @@ pub use config::{
     AccessLogFile, Config, DEFAULT_QUOTA_BYTES, Discovery, DiscoveryLogin, DiscoveryService,
     FeatureGates, LaunchOptions, Tracing, parse_bool,
 };
-pub use error::{LaunchError, StartError};
+pub use error::LaunchError;
 pub use heal::RestartToHeal;
 pub use member::{Member, MemberStatus};
-pub use process::{bind, log, systemd};
-pub use rpc::DebugPages;
 pub use shared::notices::MemberNotice;
-#[deprecated(note = "renamed to `MemberNotice`")]
-pub use shared::notices::MemberNotice as Notice;
 pub use standby::RestartToTakeOver;
 pub use test_cluster::TestCluster;
 /// The crate with the types of [`Config::client_tls`] and [`Config::peer_security`].
 pub use tls;
-pub use transport::{TlsFiles, TlsVersion};
 
 /// The release of etcd with which this server is compatible.
 pub const ETCD_VERSION: &str = api::ETCD_VERSION;

@@ -4,13 +4,13 @@ mod status;
 mod wiring;
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, SyncSender};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use cluster::standby::takeover::Plan;
 use platform::{OsClock, Resources};
 use replica::boot::Start;
-use rpc::{Limits, ReactorMessage, SettingsRequest, State};
+use rpc::{Limits, ReactorMessage, State};
 use tracing::info;
 
 pub use self::status::MemberStatus;
@@ -32,8 +32,7 @@ use crate::threads::access_log::AccessLogWriter;
 use crate::threads::certificate_check::CertificateCheck;
 use crate::threads::{self, Reporters, Threads};
 use crate::{
-    AccessLogFile, Config, ETCD_VERSION, LaunchError, LaunchOptions, MemberNotice, StartError,
-    heal, standby,
+    AccessLogFile, Config, ETCD_VERSION, LaunchError, LaunchOptions, MemberNotice, heal, standby,
 };
 
 /// A running member of a cluster. It runs until [`Member::stop`], even if this value is dropped.
@@ -61,8 +60,6 @@ struct LaunchContext<'a> {
     startup_pipes: StartupPipes,
     notices: Notices,
     start_report: StartReport,
-    /// The queue for requests about the settings.
-    settings_requests: Option<SyncSender<SettingsRequest>>,
     /// Whether the data directory has been used before.
     is_initialized: bool,
     /// The last failover that the data directory has gone through.
@@ -77,7 +74,7 @@ impl Member {
     ///
     /// # Errors
     /// If the configuration, the directory or an address can't be used. Nothing runs then.
-    pub fn start(config: &Config) -> Result<Self, StartError> {
+    pub fn start(config: &Config) -> Result<Self, LaunchError> {
         let (sender, notices) = mpsc::channel();
         let notify = move |notice| {
             // The receiver is gone once the member is ready.
@@ -88,7 +85,7 @@ impl Member {
             Ok(MemberNotice::Ready) => Ok(member),
             Ok(MemberNotice::Removed) | Err(_) => {
                 member.stop();
-                Err(StartError::Log("the member stopped before it was ready".to_owned()))
+                Err(LaunchError::Log("the member stopped before it was ready".to_owned()))
             }
         }
     }
@@ -99,61 +96,19 @@ impl Member {
     /// members have registered, and one with [`Config::self_heal`] until the other members respond.
     ///
     /// # Errors
-    /// As [`Member::start`], with an error that distinguishes more causes and may gain further
-    /// ones.
+    /// As [`Member::start`].
     pub fn try_launch(
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
     ) -> Result<Self, LaunchError> {
-        outside_runtime(|| Self::launch_with(config, notify, options, None))
+        outside_runtime(|| Self::launch(config, notify, options))
     }
 
-    /// Like [`Member::try_launch`], with the default options.
-    ///
-    /// # Errors
-    /// As [`Member::start`].
-    #[deprecated(note = "use `Member::try_launch`")]
-    pub fn launch(
-        config: &Config,
-        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
-    ) -> Result<Self, StartError> {
-        Ok(Self::try_launch(config, notify, &LaunchOptions::default())?)
-    }
-
-    /// Like [`Member::try_launch`], and passes the requests that arrive at `/debug/settings` to a
-    /// queue. The application handles them, since it knows where its settings come from.
-    ///
-    /// # Errors
-    /// As [`Member::start`].
-    #[deprecated(note = "use `Member::try_launch`, with `DebugPages::with_settings`")]
-    pub fn launch_with_settings(
-        config: &Config,
-        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
-        settings: Option<SyncSender<SettingsRequest>>,
-    ) -> Result<Self, StartError> {
-        let options = LaunchOptions::default();
-        Ok(outside_runtime(|| Self::launch_with(config, notify, &options, settings))?)
-    }
-
-    /// Like [`Member::try_launch`], with the errors of [`Member::start`].
-    ///
-    /// # Errors
-    /// As [`Member::start`].
-    #[deprecated(note = "use `Member::try_launch`")]
-    pub fn launch_with_options(
+    fn launch(
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
-    ) -> Result<Self, StartError> {
-        Ok(Self::try_launch(config, notify, options)?)
-    }
-
-    fn launch_with(
-        config: &Config,
-        notify: impl Fn(MemberNotice) + Send + Sync + 'static,
-        options: &LaunchOptions,
-        settings_requests: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, LaunchError> {
         let version_pin =
             VersionPin::read(&options.extra_settings).map_err(LaunchError::Unsupported)?;
@@ -203,7 +158,6 @@ impl Member {
             startup_pipes,
             notices,
             start_report,
-            settings_requests,
             is_initialized,
             last_failover,
         };
@@ -262,7 +216,7 @@ impl Member {
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION)
             .with_standby(standby.as_ref().map(|tasks| Arc::clone(&tasks.context.standby)));
         state.login = auth;
-        state.debug_pages = options.debug_endpoints.clone();
+        state.debug_endpoints = options.debug_endpoints.clone();
         state.range_memory = options::range_memory(resources);
         let notices = context.notices.clone();
         let (shared, events, inputs) = Shared::new(
@@ -350,13 +304,6 @@ impl Member {
     #[must_use]
     pub fn status(&self) -> MemberStatus {
         MemberStatus::read(&self.state, self.threads.requests.reader().current_revision())
-    }
-
-    /// The state that the member's threads share. Changing it disturbs the member.
-    #[deprecated(note = "use `Member::status`, or a client for what that lacks")]
-    #[must_use]
-    pub fn state(&self) -> &State {
-        &self.state
     }
 
     /// A handle that changes settings of this member. It begins with the startup settings, so make

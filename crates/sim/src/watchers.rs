@@ -426,7 +426,7 @@ impl World {
             {
                 self.close_stream(number);
             }
-            Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) | Kind::Damaged => {
+            Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) | Kind::Corrupted => {
                 self.observer.violation(format!("w{number} is canceled for no reason"));
             }
         }

@@ -21,7 +21,7 @@ use crate::event::{
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
 use crate::incoming::{BodyError, read_body};
-use crate::keep_alive_batch::{self, LeaseIds, RENEWALS_PER_REQUEST_MAX};
+use crate::keep_alive_batch::{self, KEEP_ALIVES_PER_REQUEST_MAX, LeaseIds};
 use crate::response::{
     ErrorResponse, HttpResponse, TEXT, boxed_error, content, error, json, with_cluster_id,
     wrong_method,
@@ -245,7 +245,7 @@ pub(crate) async fn history(shared: &Shared, method: &Method) -> HttpResponse {
 
 // DIFF(etcd): etcd has no such endpoint.
 pub(crate) fn defrag_slot(shared: &Shared, method: &Method) -> HttpResponse {
-    match shared.owner.defrag_turn() {
+    match shared.owner.defrag_slot() {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
         Some(_) if method != Method::GET => wrong_method(Some("GET")),
         Some(report) => content(TEXT, report),
@@ -321,7 +321,7 @@ pub(crate) async fn lease_renew_many(
     body: &mut Incoming,
 ) -> HttpResponse {
     match lease_request(shared, method, body).await {
-        Ok(LeaseIds { ids }) if ids.len() > RENEWALS_PER_REQUEST_MAX => {
+        Ok(LeaseIds { ids }) if ids.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
         Ok(LeaseIds { ids }) => keep_alive_batch::serve(&*shared.owner, ids).await,
@@ -368,7 +368,7 @@ pub(crate) async fn lease_time_to_live_many(
     body: &mut Incoming,
 ) -> HttpResponse {
     match lease_request(shared, method, body).await {
-        Ok(TtlRequests { requests }) if requests.len() > RENEWALS_PER_REQUEST_MAX => {
+        Ok(TtlRequests { requests }) if requests.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
         Ok(TtlRequests { requests }) => times_to_live::serve(&shared.owner, requests),

@@ -97,7 +97,7 @@ pub trait Owner: Send + Sync + 'static {
 
     /// The body of `/members/defrag`, with which members agree on slots for automatic
     /// defragmentation. With `None` the endpoint does not exist.
-    fn defrag_turn(&self) -> Option<String> {
+    fn defrag_slot(&self) -> Option<String> {
         None
     }
 

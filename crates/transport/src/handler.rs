@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use http::header::AUTHORIZATION;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -106,7 +106,7 @@ async fn serve_requests(
         let caller = &caller;
         let accepted_stream = &accepted_stream;
         let path = request.uri().path();
-        let is_snapshot = path.starts_with(snapshot::PATH) || path == PeerPage::Database.path();
+        let is_snapshot = path.starts_with(snapshot::PATH) || path == PeerEndpoint::Database.path();
         has_snapshot.send_if_modified(|value| {
             let has_changed = *value != is_snapshot;
             *value = is_snapshot;
@@ -163,60 +163,62 @@ async fn handle_request(
     if let Some(location) = api::path::redirect(path, head.uri.query()) {
         return redirect(method, &location);
     }
-    let Some(endpoint) = PeerPage::find(path) else {
+    let Some(endpoint) = PeerEndpoint::find(path) else {
         let with_slash = format!("{path}/");
-        return match PeerPage::find(&with_slash) {
+        return match PeerEndpoint::find(&with_slash) {
             Some(_) => redirect(method, &with_slash),
             None => error(StatusCode::NOT_FOUND, "404 page not found"),
         };
     };
     let path_suffix = path.strip_prefix(endpoint.path()).unwrap_or_default();
     match endpoint {
-        PeerPage::Message => {
+        PeerEndpoint::Message => {
             if method != Method::POST {
                 return wrong_method(Some("POST"));
             }
             with_cluster_id(shared, raft_endpoints::message(shared, &head.headers, &mut body).await)
         }
-        PeerPage::Stream => match raft_endpoints::stream(shared, &head, path_suffix) {
+        PeerEndpoint::Stream => match raft_endpoints::stream(shared, &head, path_suffix) {
             Ok(stream_request) => {
                 *accepted_stream.lock() = Some(stream_request);
                 pending().await
             }
             Err(response) => *response,
         },
-        PeerPage::ResumeSnapshot if method == Method::GET => {
+        PeerEndpoint::ResumeSnapshot if method == Method::GET => {
             raft_endpoints::snapshot_offset(shared, &head.headers)
         }
-        PeerPage::Snapshot | PeerPage::ResumeSnapshot => {
+        PeerEndpoint::Snapshot | PeerEndpoint::ResumeSnapshot => {
             if method != Method::POST {
                 raft_endpoints::count_unknown_snapshot(shared);
                 return wrong_method(Some("POST"));
             }
             with_cluster_id(shared, raft_endpoints::snapshot(shared, &head.headers, body).await)
         }
-        PeerPage::Probe => content(TEXT, probe::response_body(Timestamp::now())),
-        PeerPage::Version => endpoints::version(shared, method).await,
-        PeerPage::Members => endpoints::members(shared, method).await,
-        PeerPage::Promote => {
+        PeerEndpoint::Probe => content(TEXT, probe::response_body(Timestamp::now())),
+        PeerEndpoint::Version => endpoints::version(shared, method).await,
+        PeerEndpoint::Members => endpoints::members(shared, method).await,
+        PeerEndpoint::Promote => {
             endpoints::promote(shared, method, path_suffix, head.headers.get(AUTHORIZATION), caller)
                 .await
         }
-        PeerPage::HashKv => endpoints::hash_kv(shared, method, &head.headers, &mut body).await,
-        PeerPage::History => endpoints::history(shared, method).await,
-        PeerPage::Rows | PeerPage::Database => {
+        PeerEndpoint::HashKv => endpoints::hash_kv(shared, method, &head.headers, &mut body).await,
+        PeerEndpoint::History => endpoints::history(shared, method).await,
+        PeerEndpoint::Records | PeerEndpoint::Database => {
             repair_source::serve(shared.owner.donor(), endpoint, method, &head.headers, &mut body)
                 .await
         }
-        PeerPage::DefragTurn => endpoints::defrag_slot(shared, method),
-        PeerPage::DowngradeEnabled => endpoints::downgrade_enabled(shared, method).await,
-        PeerPage::LeaseRenew if head.headers.contains_key(keep_alive_batch::BATCH_HEADER) => {
+        PeerEndpoint::DefragSlot => endpoints::defrag_slot(shared, method),
+        PeerEndpoint::DowngradeEnabled => endpoints::downgrade_enabled(shared, method).await,
+        PeerEndpoint::LeaseRenew if head.headers.contains_key(keep_alive_batch::BATCH_HEADER) => {
             endpoints::lease_renew_many(shared, method, &mut body).await
         }
-        PeerPage::LeaseRenew => endpoints::lease_renew(shared, method, &mut body).await,
-        PeerPage::LeaseTimeToLive if head.headers.contains_key(times_to_live::BATCH_HEADER) => {
+        PeerEndpoint::LeaseRenew => endpoints::lease_renew(shared, method, &mut body).await,
+        PeerEndpoint::LeaseTimeToLive if head.headers.contains_key(times_to_live::BATCH_HEADER) => {
             endpoints::lease_time_to_live_many(shared, method, &mut body).await
         }
-        PeerPage::LeaseTimeToLive => endpoints::lease_time_to_live(shared, method, &mut body).await,
+        PeerEndpoint::LeaseTimeToLive => {
+            endpoints::lease_time_to_live(shared, method, &mut body).await
+        }
     }
 }

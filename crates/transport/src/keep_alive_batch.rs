@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use api::etcdserverpb::LeaseKeepAliveResponse;
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderName, HeaderValue, Method, Response};
 use hyper::body::Incoming;
@@ -29,7 +29,7 @@ use crate::response::HttpResponse;
 use crate::url::PeerUrl;
 
 /// The maximum number of leases in one request.
-pub const RENEWALS_PER_REQUEST_MAX: usize = 1024;
+pub const KEEP_ALIVES_PER_REQUEST_MAX: usize = 1024;
 
 /// The header that marks a batched request and its response.
 pub(crate) const BATCH_HEADER: HeaderName = HeaderName::from_static("x-quorate-renewals");
@@ -70,7 +70,7 @@ pub enum LeasesPerRequest {
 }
 
 impl Connections {
-    /// Sends the leader at `url` keep-alives for up to [`RENEWALS_PER_REQUEST_MAX`] leases.
+    /// Sends the leader at `url` keep-alives for up to [`KEEP_ALIVES_PER_REQUEST_MAX`] leases.
     /// `on_responses` gets the responses as they arrive. A lease that has none in the end may or
     /// may not be renewed.
     ///
@@ -89,7 +89,7 @@ impl Connections {
             method: Method::POST,
             headers: vec![(BATCH_HEADER, BATCH_HEADER_VALUE)],
             content: Some(("application/protobuf", content.into())),
-            ..Call::get(url, PeerPage::LeaseRenew.path(), timeout)
+            ..Call::get(url, PeerEndpoint::LeaseRenew.path(), timeout)
         };
         with_timeout(timeout, async {
             let (checked_out, response) = self.start_request(&call).await?;

@@ -71,16 +71,14 @@ pub use event::{
     Owner, Refusal, Request, STANDBY_HEADER, SUCCESSOR_HEADER, Versions,
 };
 pub use incoming::MinThroughput;
-#[deprecated(note = "renamed to `MinThroughput`")]
-pub use incoming::MinThroughput as Pace;
 pub use io::Connection;
-pub use keep_alive_batch::{LeasesPerRequest, RENEWALS_PER_REQUEST_MAX, Renewed};
+pub use keep_alive_batch::{KEEP_ALIVES_PER_REQUEST_MAX, LeasesPerRequest, Renewed};
 pub use metrics::{Collectors, Metrics};
-pub use non_member::{Declined, decline, decline_or_donate, decline_request};
+pub use non_member::{Declined, decline_or_donate};
 pub use pipeline::PIPELINE_MESSAGES_MAX;
 pub use repair_source::{Donor, Download};
-pub use secure::{Tls, TlsError, TlsFiles, TlsVersion};
-pub use snapshot::{OutSnapshot, SnapshotDb, human_size};
+pub use secure::Tls;
+pub use snapshot::{OutSnapshot, SnapshotDb};
 pub use stream_writer::STREAM_MESSAGES_MAX;
 pub use transport::Transport;
 pub use url::PeerUrl;

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -40,7 +40,6 @@ impl Call {
 
 /// A request that was rejected with the status 503, as its headers describe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Declined {
     /// The peer URLs of the sender, if it names any.
     pub peer_urls: Option<Vec<String>>,
@@ -49,19 +48,8 @@ pub struct Declined {
 }
 
 /// Responds to one request on the peer port with the status 503 and `text`. Members treat this like
-/// a peer that is down. `tls` is set if the other side speaks TLS. Returns the peer URLs of the
-/// sender, if it names any.
-pub async fn decline(socket: Socket, tls: Option<&Tls>, text: &'static str) -> Option<Vec<String>> {
-    decline_request(socket, tls, text).await.peer_urls
-}
-
-/// Like [`decline`], and returns more about the request.
-pub async fn decline_request(socket: Socket, tls: Option<&Tls>, text: &'static str) -> Declined {
-    decline_or_donate(socket, tls, text, None).await
-}
-
-/// Like [`decline_request`], but serves requests for key-value pairs, so that corrupted members can
-/// repair each other.
+/// a peer that is down. `tls` is set if the other side speaks TLS. With a `donor`, requests for
+/// key-value pairs are served, so that corrupted members can repair each other.
 pub async fn decline_or_donate(
     socket: Socket,
     tls: Option<&Tls>,
@@ -79,14 +67,15 @@ pub async fn decline_or_donate(
             },
         });
         let (head, mut body) = request.into_parts();
-        let donor = if head.uri.path() == PeerPage::Rows.path() { donor.clone() } else { None };
+        let donor =
+            if head.uri.path() == PeerEndpoint::Records.path() { donor.clone() } else { None };
         async move {
             Ok::<_, Infallible>(match donor {
                 None => response::error(StatusCode::SERVICE_UNAVAILABLE, text),
                 donor => {
                     repair_source::serve(
                         donor,
-                        PeerPage::Rows,
+                        PeerEndpoint::Records,
                         &head.method,
                         &head.headers,
                         &mut body,

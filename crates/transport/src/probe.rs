@@ -18,7 +18,7 @@ use crate::shared::Shared;
 use crate::url::PeerUrl;
 
 /// The endpoint that returns the time.
-pub(crate) const PATH: &str = api::page::PeerPage::Probe.path();
+pub(crate) const PATH: &str = api::http::PeerEndpoint::Probe.path();
 /// How often the results of the probes are checked: when the peer is healthy, and when it is not.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(30);
 const MONITOR_INTERVAL_UNHEALTHY: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use hyper::body::Incoming;
@@ -37,8 +37,8 @@ pub trait Donor: Send + Sync + 'static {
     /// The ID of its cluster.
     fn cluster_id(&self) -> u64;
 
-    /// Serves a [`Call::rows`] request.
-    fn rows(&self, request: &[u8]) -> Bytes;
+    /// Serves a [`Call::records`] request.
+    fn records(&self, request: &[u8]) -> Bytes;
 
     /// Its database, and the revision at which other members can verify it. `None` if it offers no
     /// database.
@@ -50,17 +50,17 @@ pub trait Donor: Send + Sync + 'static {
 impl Call {
     /// A request for the key-value pairs of a corrupted database page.
     #[must_use]
-    pub fn rows(url: PeerUrl, cluster_id: u64, request: Bytes, timeout: Duration) -> Self {
+    pub fn records(url: PeerUrl, cluster_id: u64, request: Bytes, timeout: Duration) -> Self {
         Self {
             content: Some((OCTET_STREAM, request)),
             answer_bytes_max: MESSAGE_BYTES_MAX as usize,
-            ..Self::to_repair_source(url, PeerPage::Rows, cluster_id, timeout)
+            ..Self::to_repair_source(url, PeerEndpoint::Records, cluster_id, timeout)
         }
     }
 
     fn to_repair_source(
         url: PeerUrl,
-        endpoint: PeerPage,
+        endpoint: PeerEndpoint,
         cluster_id: u64,
         timeout: Duration,
     ) -> Self {
@@ -95,7 +95,7 @@ impl Download {
     ) -> io::Result<Self> {
         let mut connection = ClientConnection::open(&url, tls, timeout, timeout).await?;
         let request =
-            Call::to_repair_source(url, PeerPage::Database, cluster_id, timeout).request()?;
+            Call::to_repair_source(url, PeerEndpoint::Database, cluster_id, timeout).request()?;
         let (head, body) = with_timeout(timeout, connection.send(request)).await?.into_parts();
         let revision = headers::text(&head.headers, &REVISION_HEADER).parse().ok();
         let bytes = headers::text(&head.headers, &SIZE_HEADER).parse().ok();
@@ -134,10 +134,10 @@ fn timeouts(idle: Duration) -> ReadTimeouts {
     ReadTimeouts { idle_timeout: idle, min_throughput: MinThroughput::default() }
 }
 
-/// Handles a request for [`PeerPage::Rows`] or [`PeerPage::Database`].
+/// Handles a request for [`PeerEndpoint::Records`] or [`PeerEndpoint::Database`].
 pub(crate) async fn serve(
     source: Option<Arc<dyn Donor>>,
-    endpoint: PeerPage,
+    endpoint: PeerEndpoint,
     method: &Method,
     headers: &HeaderMap,
     body: &mut Incoming,
@@ -150,7 +150,7 @@ pub(crate) async fn serve(
         return error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH);
     }
     let result = match endpoint {
-        PeerPage::Rows => serve_key_values(source, body).await,
+        PeerEndpoint::Records => serve_key_values(source, body).await,
         _ => serve_database(source).await,
     };
     result.unwrap_or_else(|response| *response)
@@ -168,7 +168,7 @@ async fn serve_key_values(
     let request =
         request.map_err(|_| boxed_error(StatusCode::BAD_REQUEST, "error reading body"))?;
     let key_values =
-        spawn_blocking(move || source.rows(&request)).await.map_err(|_| unavailable())?;
+        spawn_blocking(move || source.records(&request)).await.map_err(|_| unavailable())?;
     Ok(content(HeaderValue::from_static(OCTET_STREAM), key_values))
 }
 

@@ -4,37 +4,11 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
 
-use tls::{Acceptor, Connector, InUse, Options, Refused, Version};
+use tls::{Acceptor, Connector, InUse, Options, Refused};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::io::Connection;
-
-/// The files with a member's certificate and with the CAs that it trusts.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// The member's certificate with its chain, in PEM. It is used for both directions.
-    pub cert: PathBuf,
-    /// The private key of the certificate.
-    pub key: PathBuf,
-    /// The CAs that must have issued the certificates of other members. Clients must present a
-    /// certificate.
-    pub trusted_ca: PathBuf,
-    /// The minimum TLS version.
-    pub min: TlsVersion,
-    /// The maximum TLS version.
-    pub max: TlsVersion,
-}
-
-/// A version of TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TlsVersion {
-    /// 1.2.
-    V12,
-    /// 1.3.
-    V13,
-}
 
 /// TLS for accepting and for opening connections. Clones share the files that were read.
 #[derive(Clone, Debug)]
@@ -46,57 +20,7 @@ pub struct Tls {
     pub(crate) source: Option<IpAddr>,
 }
 
-/// Why TLS could not be set up.
-#[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    /// A file can't be read, or does not contain the expected PEM.
-    #[error("{path}: {what}", path = .0.display(), what = .1)]
-    File(PathBuf, String),
-    /// The files or options are inconsistent.
-    #[error("tls: {0}")]
-    Setup(String),
-}
-
-impl From<tls::Error> for TlsError {
-    fn from(error: tls::Error) -> Self {
-        match error {
-            tls::Error::Open(path, error) => Self::File(path, error.to_string()),
-            tls::Error::Content(path, reason) => Self::File(path, reason),
-            error => Self::Setup(error.to_string()),
-        }
-    }
-}
-
-impl From<TlsVersion> for Version {
-    fn from(version: TlsVersion) -> Self {
-        match version {
-            TlsVersion::V12 => Self::V12,
-            TlsVersion::V13 => Self::V13,
-        }
-    }
-}
-
-impl From<&TlsFiles> for Options {
-    fn from(files: &TlsFiles) -> Self {
-        let mut options = Self::default();
-        options.cert = Some(files.cert.clone());
-        options.key = Some(files.key.clone());
-        options.trusted_ca = Some(files.trusted_ca.clone());
-        options.min_version = Some(files.min.into());
-        options.max_version = Some(files.max.into());
-        options
-    }
-}
-
 impl Tls {
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// If a file can't be read, or the key does not belong to the certificate.
-    pub fn load(files: &TlsFiles) -> Result<Self, TlsError> {
-        Ok(Self::new(&files.into())?)
-    }
-
     /// Reads the files that the options name. Without a certificate, this side can only connect.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ use wal::snap::{DbFile, Snapshotter};
 
 pub use self::send::{OutSnapshot, SnapshotDb};
 
-pub(crate) const PATH: &str = api::page::PeerPage::Snapshot.path();
+pub(crate) const PATH: &str = api::http::PeerEndpoint::Snapshot.path();
 /// How many chunks of a database may wait for the socket or the disk.
 pub(crate) const CHUNKS_MAX: usize = 4;
 /// The size of the chunks in which a database is read and written.
@@ -66,7 +66,7 @@ impl<D: platform::Disk> PartialFile for DbFile<D> {
 
     fn finish(self: Box<Self>) -> Result<u64, wal::Error> {
         let (path, bytes) = Self::finish(*self)?;
-        info!(path = %path.display(), bytes, size = human_size(bytes), "saved database snapshot to disk");
+        info!(path = %path.display(), bytes, size = gotext::size(bytes), "saved database snapshot to disk");
         Ok(bytes)
     }
 
@@ -93,33 +93,4 @@ impl Drop for InFlight {
 
 fn index_of(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index)
-}
-
-/// Formats a number of bytes as in etcd's log: `16 kB`, `1.2 MB`.
-#[must_use]
-pub fn human_size(bytes: u64) -> String {
-    gotext::size(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::human_size;
-
-    #[test]
-    fn sizes_are_human_readable() {
-        for (bytes, text) in [
-            (0, "0 B"),
-            (9, "9 B"),
-            (82, "82 B"),
-            (999, "999 B"),
-            (1000, "1.0 kB"),
-            (20_480, "20 kB"),
-            (8_500_000, "8.5 MB"),
-            (25_100_288, "25 MB"),
-            (2 << 30, "2.1 GB"),
-            (u64::MAX, "18 EB"),
-        ] {
-            assert_eq!(human_size(bytes), text);
-        }
-    }
 }

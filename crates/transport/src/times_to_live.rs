@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::LeaseTimeToLiveResponse;
+use api::http::PeerEndpoint;
 use api::leasepb::LeaseInternalResponse;
-use api::page::PeerPage;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderName, Method, Response};
 use hyper::body::Incoming;
@@ -61,7 +61,7 @@ pub(crate) struct TtlRequest {
 
 impl Connections {
     /// Queries the leader at `url` for the TTLs of up to
-    /// [`RENEWALS_PER_REQUEST_MAX`](crate::RENEWALS_PER_REQUEST_MAX) leases, each with whether its
+    /// [`KEEP_ALIVES_PER_REQUEST_MAX`](crate::KEEP_ALIVES_PER_REQUEST_MAX) leases, each with whether its
     /// keys are requested. `on_response` gets the position and the response of each lease as that
     /// arrives; `None` if the lease does not exist. A lease may have no response in the end.
     ///
@@ -84,7 +84,7 @@ impl Connections {
                 TtlRequests { requests }.encode_to_vec().into(),
             )),
             answer_bytes_max: RESPONSE_BYTES_MAX,
-            ..Call::get(url, PeerPage::LeaseTimeToLive.path(), timeout)
+            ..Call::get(url, PeerEndpoint::LeaseTimeToLive.path(), timeout)
         };
         with_timeout(timeout, async {
             let (checked_out, response) = self.start_request(&call).await?;

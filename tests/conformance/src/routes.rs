@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use api::page::{ClientPage, PeerPage, ProxyPage};
+use api::http::{ClientEndpoint, PeerEndpoint, ProxyEndpoint};
 use api::schema::ROUTES;
 use api::service::METHODS;
 use harness::certificates::Certificates;
@@ -30,9 +30,9 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 
 /// Checks that the table lists everything that our routers can serve.
 fn check_rows(table: &str) -> Result<(), String> {
-    let client = ClientPage::ALL.iter().map(|endpoint| ("client", endpoint.path()));
-    let peer = PeerPage::ALL.iter().map(|endpoint| ("peer", endpoint.path()));
-    let proxy = ProxyPage::ALL.iter().map(|endpoint| ("proxy", endpoint.path()));
+    let client = ClientEndpoint::ALL.iter().map(|endpoint| ("client", endpoint.path()));
+    let peer = PeerEndpoint::ALL.iter().map(|endpoint| ("peer", endpoint.path()));
+    let proxy = ProxyEndpoint::ALL.iter().map(|endpoint| ("proxy", endpoint.path()));
     let gateway = ROUTES.iter().map(|route| ("gateway", route.path));
     // The service for gRPC's interoperability tests is only in a special build. A row checks that
     // the server lacks it.

@@ -87,7 +87,6 @@ impl Member {
             metrics: Arc::new(Metrics::new()),
             tracer: None,
             activity: Arc::new(Activity::new(None)),
-            settings: None,
         };
         let permit = ConnectionPermit::default();
         inbox.push(ReactorMessage::Socket(Socket::Unix(socket), permit, Port::Client));

@@ -8,7 +8,7 @@ const RANKS: &[&[&str]] = &[
     &["platform"],
     &["failpoints", "gotext", "hotspots", "known-bugs", "shell", "stdio", "urls"],
     &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
-    &["bolt", "daemon", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
+    &["bolt", "daemon", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend"],
     &["auth"],
     &["mvcc", "lease", "cluster"],

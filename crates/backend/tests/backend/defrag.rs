@@ -345,7 +345,7 @@ fn a_commit_can_pause_among_many_removals_but_not_among_puts() {
         (0..1000_u32).for_each(|record| change(&mut backend, &record.to_be_bytes()));
         let batch = backend.freeze().expect("rows");
         let mut pauses = 0;
-        let count = |step| pauses += usize::from(step == CommitStep::RowsRemoved);
+        let count = |step| pauses += usize::from(step == CommitStep::RecordsRemoved);
         backend.handle_committed(committer.commit_in_steps(batch, count).expect("commit"));
         pauses
     };

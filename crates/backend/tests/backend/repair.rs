@@ -73,7 +73,7 @@ impl Database {
     }
 
     fn repair_from(&self, source: &Reader) -> usize {
-        self.repair(|request| Some(source.rows_for(&request)))
+        self.repair(|request| Some(source.records_for(&request)))
     }
 }
 
@@ -116,20 +116,20 @@ fn wrong_records_and_malformed_responses_change_nothing() {
         [|bytes| bytes.truncate(9), |bytes| bytes[0] = 0xff, |bytes| bytes[7] ^= 1];
     for change in changes {
         let remaining = local.repair(|request| {
-            let mut response = right.backend.reader().rows_for(&request).to_vec();
+            let mut response = right.backend.reader().records_for(&request).to_vec();
             change(&mut response);
             Some(response.into())
         });
         assert_eq!(remaining, leaves.len());
     }
     assert!(local.bytes() == corrupted);
-    assert!(right.backend.reader().rows_for(b"\0\0\0\x03key\xff").is_empty());
+    assert!(right.backend.reader().records_for(b"\0\0\0\x03key\xff").is_empty());
 }
 
 #[test]
 fn a_repair_that_fails_at_any_write_can_be_done_again() {
     let source = Database::new(39, 39, 1).backend.reader();
-    let fetch = |request: Bytes| Some(source.rows_for(&request));
+    let fetch = |request: Bytes| Some(source.records_for(&request));
     for after in 0.. {
         let local = Database::new(39, 39, 1);
         let intact = local.bytes();

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 
 use bolt::{Db, Medium, Options, ReadTx, Scrub};
-use platform::{Disk, File, Map, MemDisk, MemFile, MemMap, Open};
+use platform::{CachedRead, Disk, File, Map, MemDisk, MemFile, MemMap, Open};
 
 const PATH: &str = "/db";
 const PAGE: u64 = 4096;
@@ -104,8 +104,8 @@ impl File for Cached<MemFile> {
         self.0.read_at(buf, offset)
     }
 
-    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(buf, offset)
+    fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
+        self.0.read_from_disk_at(buf, offset)
     }
 
     fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
@@ -144,10 +144,6 @@ impl File for Cached<MemFile> {
 impl Map for Cached<MemMap> {
     fn len(&self) -> u64 {
         self.0.len()
-    }
-
-    fn slice(&self, offset: u64, len: usize) -> &[u8] {
-        unreachable!("bolt has asked for a copy of {len} bytes at {offset}")
     }
 
     #[expect(unsafe_code, reason = "the trait's method is unsafe")]

@@ -107,7 +107,7 @@ fn check_reads(tx: &ReadTx, elements: &Elements) -> bool {
             corrupted_pages.iter().any(|corrupted_page| is_in(corrupted_page, bucket, key));
         match tx.get(bucket, key) {
             Ok(found) => assert!(found == Some(&value[..]) && !is_lost),
-            Err(error) => assert!(matches!(error, Error::Damaged(_)) && is_lost, "{error}"),
+            Err(error) => assert!(matches!(error, Error::Corrupted(_)) && is_lost, "{error}"),
         }
     }
     let deep = || elements.iter().filter(|((bucket, _), _)| *bucket == b"deep");
@@ -275,7 +275,7 @@ fn keys_that_are_out_of_order_get_no_checksums() {
         bytes[at] = b'z';
         let disk = disk_with(&bytes);
         let error = open(&disk).expect("open").add_checksums(|_| ()).expect_err("out of order");
-        assert!(matches!(error, Error::Damaged(_)), "{error}");
+        assert!(matches!(error, Error::Corrupted(_)), "{error}");
         assert!(bytes_of(&disk) == bytes, "the file is unchanged");
     }
 }

@@ -157,7 +157,7 @@ fn the_leaves_of_another_file_are_ignored() {
     }
     let mut db = Db::open(disk_with(&corrupted), Path::new(PATH), options(1024)).expect("open");
     db.find_free_pages(&leaves).expect("nothing is read");
-    assert!(matches!(db.begin_write(), Err(Error::Damaged(_))));
+    assert!(matches!(db.begin_write(), Err(Error::Corrupted(_))));
 }
 
 fn change(disk: &MemDisk) -> Result<(), Error> {
@@ -243,7 +243,7 @@ fn a_truncated_file_is_an_error_that_names_it() {
         let bytes = sample_file(page_size);
         let size = open_bytes(&bytes).expect("open").size() as usize;
         for len in (page_size as usize..size).step_by(page_size as usize) {
-            let Err(Error::Damaged(corruption)) = open_bytes(&bytes[..len]) else {
+            let Err(Error::Corrupted(corruption)) = open_bytes(&bytes[..len]) else {
                 panic!("{len} of {size} bytes")
             };
             assert_eq!(corruption.path, Path::new(PATH));
@@ -270,7 +270,7 @@ fn either_meta_page_alone_is_enough() {
                 assert_eq!(tx.page_size(), page_size);
                 bytes[newer + at] ^= 0x20;
                 bytes[older + at] ^= 0x20;
-                assert!(matches!(open_bytes(&bytes), Err(Error::Damaged(_))));
+                assert!(matches!(open_bytes(&bytes), Err(Error::Corrupted(_))));
             }
         }
     }
@@ -303,7 +303,7 @@ fn a_non_database_file_is_rejected_and_left_unchanged() {
     for bytes in [&text[..], &text[..20], &[0, 0, 1, 0], &[0xff; 9000]] {
         let disk = disk_with(bytes);
         let opened = Db::open(disk.clone(), Path::new(PATH), options(4096));
-        assert!(matches!(opened, Err(Error::Damaged(_))), "{:?}", &bytes[..4]);
+        assert!(matches!(opened, Err(Error::Corrupted(_))), "{:?}", &bytes[..4]);
         drop(opened);
         assert_eq!(read_file(&disk), bytes);
     }

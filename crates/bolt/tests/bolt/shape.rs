@@ -169,6 +169,6 @@ fn a_file_that_is_also_corrupted_is_left_as_it_is() {
     overwrite(&disk, leaf, &[0; 16]);
     let before = raw(&disk).bytes().to_vec();
     let rejected = open(&disk).begin_write().map(drop);
-    assert!(matches!(rejected, Err(Error::Damaged(damage)) if damage.page == leaf));
+    assert!(matches!(rejected, Err(Error::Corrupted(damage)) if damage.page == leaf));
     assert!(raw(&disk).bytes() == before);
 }

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::mem::discriminant;
 use std::path::PathBuf;
 
+use daemon::log::{Format, LogOptions, Output, Rotation};
 use serde_json::Value;
 use server::AccessLogFile;
-use server::log::{Format, LogOptions, Output, Rotation};
 use settings::{Values, table};
 
 /// The entry of `--log-outputs` for systemd's journal.
@@ -21,7 +21,7 @@ pub(super) fn read(values: &Values) -> Result<LogOptions, String> {
         other => return Err(format!("unknown logger option {other:?}")),
     }
     let level = values.text(&table::LOG_LEVEL);
-    let level = server::log::parse_level(level).ok_or_else(|| {
+    let level = daemon::log::parse_level(level).ok_or_else(|| {
         format!("unrecognized level: {level:?}, supported values debug, info, warn, error, dpanic, panic, fatal")
     })?;
     let format = match values.text(&table::LOG_FORMAT) {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use server::log::Rotation;
+use daemon::log::Rotation;
 use server::{AutoCompaction, Discovery, DiscoveryLogin, DiscoveryService};
 
 use super::*;
@@ -36,7 +36,7 @@ fn defaults_are_etcds() {
     // These types belong to crates that do not read the table.
     assert_eq!(format!("{:?}", options.log), format!("{:?}", LogOptions::default()));
     let endpoints = debug_endpoints(&options.values);
-    assert_eq!(format!("{endpoints:?}"), format!("{:?}", DebugPages::default()));
+    assert_eq!(format!("{endpoints:?}"), format!("{:?}", DebugEndpoints::default()));
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 use std::sync::mpsc;
 
 use api::etcdserverpb as pb;
+use rpc::DebugEndpoints;
 use rustix::process::Signal;
-use server::{Config, DebugPages, Member, MemberNotice, Url};
+use server::{Config, Member, MemberNotice, Url};
 use testkit::etcd::{Authority, Cluster, Launch, with};
 use testkit::{Host, PATIENCE, Scratch, http, http_with};
 
@@ -148,11 +149,11 @@ fn a_client_of_a_learner_cannot_lower_its_quota() {
 }
 
 #[test]
-fn an_application_that_embeds_a_member_has_the_same_guards() {
-    with_timeout("two embedded members to start and stop", check_embedded_guards);
+fn an_embedded_member_rejects_changes_that_nobody_handles() {
+    with_timeout("two embedded members to start and stop", check_embedded_member);
 }
 
-fn check_embedded_guards() {
+fn check_embedded_member() {
     let scratch = Scratch::new("pages-embedded");
     let any_port = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
     let config = Config {
@@ -171,12 +172,13 @@ fn check_embedded_guards() {
         member.stop();
         statuses
     };
-    let off = server::LaunchOptions::default().with_pages(DebugPages::default().enabled(false));
+    let off = server::LaunchOptions::default()
+        .with_debug_endpoints(DebugEndpoints::default().enabled(false));
     let member = Member::try_launch(&config, notify.clone(), &off);
     assert_eq!(statuses_of(member.expect("starts")), [404; 2]);
     // A request that reaches this closed queue gets 503.
-    let queue = mpsc::sync_channel(1).0;
-    #[expect(deprecated, reason = "released programs pass their queue in this way")]
-    let member = Member::launch_with_settings(&config, notify, Some(queue));
-    assert_eq!(statuses_of(member.expect("starts")), [503, 403]);
+    let endpoints = DebugEndpoints::default().with_settings(mpsc::sync_channel(1).0);
+    let closed = server::LaunchOptions::default().with_debug_endpoints(endpoints);
+    let member = Member::try_launch(&config, notify, &closed);
+    assert_eq!(statuses_of(member.expect("starts")), [503; 2]);
 }

@@ -38,7 +38,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             let is_intact = check_pages(&file, &raw, out)?;
             if is_intact { Some(file) } else { None }
         }
-        Err(bolt::Error::Damaged(error_details)) => {
+        Err(bolt::Error::Corrupted(error_details)) => {
             writeln!(out, "The file does not open: {}.", error_details.what)?;
             None
         }

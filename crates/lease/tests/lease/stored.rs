@@ -41,7 +41,7 @@ fn restore_row(record: &[u8]) -> Result<Lessor, RestoreError> {
 #[test]
 fn malformed() {
     for record in [&[0x08][..], &[0x08, 0x80], &[0x0b], &[0x22, 5, 1], &[0x00, 0x01], &[255; 12]] {
-        assert!(matches!(restore_row(record), Err(RestoreError::Damaged(_))), "{record:x?}");
+        assert!(matches!(restore_row(record), Err(RestoreError::Corrupted(_))), "{record:x?}");
     }
     // Unknown fields of every wire type.
     let unknown = [0x20, 1, 0x29, 0, 0, 0, 0, 0, 0, 0, 0, 0x32, 1, 0, 0x3d, 0, 0, 0, 0, 0x08, 7];

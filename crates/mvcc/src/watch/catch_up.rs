@@ -29,7 +29,7 @@ impl Hub {
     ///
     /// # Errors
     /// If the store is corrupted. A watcher that needs the corrupted records then receives
-    /// [`Kind::Damaged`], and the others continue.
+    /// [`Kind::Corrupted`], and the others continue.
     pub fn sync(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         self.tick(now, out);
         if self.needs_users() {
@@ -161,7 +161,7 @@ impl Hub {
     ) -> Result<Option<ScanResult>, Error> {
         let result = scan_result.inspect_err(|error| {
             self.reader.record_error(error);
-            self.cancel_watcher(slowest_watcher, Kind::Damaged, out);
+            self.cancel_watcher(slowest_watcher, Kind::Corrupted, out);
         })?;
         #[cfg(test)]
         {

@@ -27,7 +27,7 @@ fn corrupted_records_are_rejected() {
         member.backend.put(Bucket::Key, &good, Bytes::copy_from_slice(kv));
         member.backend.put(bucket, key, Bytes::copy_from_slice(value));
         let restored = Store::restore(&mut member.backend);
-        assert!(matches!(restored, Err(Error::Damaged { .. })), "{bucket:?} {key:?}");
+        assert!(matches!(restored, Err(Error::Corrupted { .. })), "{bucket:?} {key:?}");
     }
 }
 

@@ -273,7 +273,7 @@ impl ScriptRunner {
                     writeln!(output, "canceled, compacted at {compact_revision}")
                 }
                 Kind::Denied(error) => writeln!(output, "canceled: {error}"),
-                Kind::Damaged => writeln!(output, "damaged"),
+                Kind::Corrupted => writeln!(output, "damaged"),
                 Kind::Progress => writeln!(output, "progress"),
                 Kind::Events { events, prev_kv, fragment } => {
                     let fragment = if fragment { ", may be split" } else { "" };

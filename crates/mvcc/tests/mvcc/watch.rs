@@ -312,7 +312,7 @@ impl Fixture {
                     assert!(response.revision >= 1);
                     continue;
                 }
-                Kind::Denied(_) | Kind::Damaged => panic!("there are no users, and no damage"),
+                Kind::Denied(_) | Kind::Corrupted => panic!("there are no users, and no damage"),
                 Kind::Refused(_) | Kind::Canceled => {
                     assert!(response.revision >= 1);
                     continue;

@@ -2,12 +2,11 @@
 //! fsync, and memory maps.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
 
 use crate::Map;
-use crate::copies::Copies;
 
 /// The largest file that [`MemFile::map`] can map. Address space is reserved, not memory.
 pub(super) const MAP_BYTES_MAX: usize = 1 << 30;
@@ -40,8 +39,6 @@ pub(super) enum Change {
 #[derive(Debug)]
 pub(super) struct Region {
     memory: MmapRaw,
-    /// Held while the memory is written, and while a map copies from it.
-    access_lock: Mutex<()>,
 }
 
 /// A map of a [`MemFile`](crate::MemFile).
@@ -49,30 +46,18 @@ pub(super) struct Region {
 pub struct MemMap {
     pub(super) region: Arc<Region>,
     pub(super) len: u64,
-    pub(super) copies: Copies,
 }
 
 impl Region {
     fn reserve() -> io::Result<Self> {
         let memory = MmapOptions::new().len(MAP_BYTES_MAX).no_reserve_swap().map_anon()?;
-        Ok(Self { memory: memory.into(), access_lock: Mutex::new(()) })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ()> {
-        self.access_lock.lock().unwrap_or_else(PoisonError::into_inner)
+        Ok(Self { memory: memory.into() })
     }
 }
 
 impl Map for MemMap {
     fn len(&self) -> u64 {
         self.len
-    }
-
-    fn slice(&self, offset: u64, len: usize) -> &[u8] {
-        crate::assert_in_map(self, offset, len);
-        let _access = self.region.lock();
-        // SAFETY: inside the region, which is not written while the lock is held.
-        unsafe { self.copies.copy(self.region.memory.as_ptr(), offset, len) }
     }
 
     unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
@@ -108,7 +93,6 @@ impl Content {
             Some((region, current_len)) => {
                 assert!(len <= MAP_BYTES_MAX, "mapped file in memory too large");
                 if len < *current_len {
-                    let _access = region.lock();
                     // SAFETY: inside the region; by the contract of `Map::slice_unchecked`, no
                     // bytes past the new end are borrowed.
                     unsafe {
@@ -145,7 +129,6 @@ impl Content {
         match &self.region {
             None => Arc::make_mut(&mut self.heap_bytes)[offset..end].copy_from_slice(buf),
             Some((region, _)) => {
-                let _access = region.lock();
                 // SAFETY: inside the file's part of the region (grown above); by the contract of
                 // `Map::slice_unchecked`, the range is not borrowed.
                 unsafe {

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use super::content::{Change, Content, MAP_BYTES_MAX, MemMap};
 use super::{Operation, State};
 use crate::File;
-use crate::copies::Copies;
 
 /// The size of a page. The system copies the data of a write page by page, so that a failing write
 /// ends with a whole page.
@@ -137,7 +136,7 @@ impl File for MemFile {
         if len > MAP_BYTES_MAX as u64 {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        Ok(MemMap { region: self.content.lock().mapped()?, len, copies: Copies::default() })
+        Ok(MemMap { region: self.content.lock().mapped()?, len })
     }
 }
 

@@ -8,14 +8,12 @@ use memmap2::{MmapOptions, MmapRaw};
 
 use super::native;
 use crate::Map;
-use crate::copies::Copies;
 use crate::fs::Stat as _;
 
 /// A read-only shared memory map of a file.
 #[derive(Debug)]
 pub struct OsMap {
     map: MmapRaw,
-    copies: Copies,
     #[cfg(target_os = "linux")]
     file: Arc<fs::File>,
 }
@@ -27,7 +25,6 @@ impl OsMap {
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::OutOfMemory)?;
         Ok(Self {
             map: MmapOptions::new().len(len).no_probe_handle().map_raw_read_only(&**file)?,
-            copies: Copies::default(),
             #[cfg(target_os = "linux")]
             file: Arc::clone(file),
         })
@@ -49,12 +46,6 @@ impl OsMap {
 impl Map for OsMap {
     fn len(&self) -> u64 {
         self.map.len() as u64
-    }
-
-    fn slice(&self, offset: u64, len: usize) -> &[u8] {
-        crate::assert_in_map(self, offset, len);
-        // SAFETY: the range is inside the mapping, which is read-only.
-        unsafe { self.copies.copy(self.map.as_ptr(), offset, len) }
     }
 
     unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {

@@ -1,8 +1,6 @@
 //! Both disks behave alike, and a crash of the one in memory loses what was not fsynced.
-#![expect(deprecated, reason = "`Map::slice` must keep working")]
 
 use std::io::{self, ErrorKind};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,6 +15,12 @@ fn scratch(name: &str) -> PathBuf {
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", platform::is_unix()));
     OsDisk.remove_dir_all(&dir).expect("clean scratch folder");
     dir
+}
+
+#[expect(unsafe_code, reason = "a map has no safe way to be read")]
+fn read_map(map: &impl Map, offset: u64, len: usize) -> Vec<u8> {
+    // SAFETY: the tests read inside their files, and write only between their reads.
+    unsafe { map.slice_unchecked(offset, len) }.to_vec()
 }
 
 fn check_behaviour<D: Disk>(disk: &D, root: &Path, passes_locks: bool) {
@@ -34,15 +38,15 @@ fn check_behaviour<D: Disk>(disk: &D, root: &Path, passes_locks: bool) {
     assert_eq!(file.read_at(&mut buf, 8).expect("read at end"), 0);
 
     let mut map = file.map(4096).expect("map past the end");
-    assert_eq!(map.slice(3, 5), b"hello");
+    assert_eq!(read_map(&map, 3, 5), b"hello");
     assert_eq!(map.len(), if platform::is_unix() { 4096 } else { 8 });
     file.preallocate(4096).expect("preallocate");
     if !platform::is_unix() {
         map = file.map(4096).expect("map the longer file");
     }
     file.write_all_at(b"world", 100).expect("write under the map");
-    assert_eq!(map.slice(100, 5), b"world");
-    assert_eq!(map.slice(105, 4), [0; 4]);
+    assert_eq!(read_map(&map, 100, 5), b"world");
+    assert_eq!(read_map(&map, 105, 4), [0; 4]);
     // Windows cannot shorten a file that is mapped.
     if platform::is_unix() {
         file.set_len(8).expect("truncate");
@@ -120,32 +124,6 @@ fn a_lock_excludes_both_kinds_of_lock_in_both_directions() {
     }
 }
 
-fn check_that_a_live_slice_never_changes<D: Disk>(disk: &D, dir: &Path)
-where
-    // Released programs may use a map inside `catch_unwind`.
-    <D::File as File>::Map: UnwindSafe + RefUnwindSafe,
-{
-    disk.create_dir_all(dir, 0o700).expect("create folder");
-    let file = disk.open(&dir.join("file"), Open::Create(0o600)).expect("create");
-    file.write_all_at(b"before", 0).expect("write");
-    let map = file.map(6).expect("map");
-    let first = map.slice(0, 6);
-    assert_eq!(map.slice(0, 6).as_ptr(), first.as_ptr(), "the same bytes are copied once");
-    file.write_all_at(b"after!", 0).expect("overwrite");
-    let second = map.slice(0, 6);
-    if platform::is_unix() {
-        file.set_len(0).expect("truncate");
-    }
-    assert_eq!(std::hint::black_box(first), b"before");
-    assert_eq!(std::hint::black_box(second), b"after!");
-}
-
-#[test]
-fn safe_code_cannot_change_the_bytes_behind_a_slice() {
-    check_that_a_live_slice_never_changes(&OsDisk, &scratch("live_slice"));
-    check_that_a_live_slice_never_changes(&MemDisk::new(), Path::new("/live_slice"));
-}
-
 #[test]
 fn os_disk_extends_a_file_and_never_shortens_it_when_it_reserves_space() {
     let dir = scratch("os_reserve");
@@ -171,7 +149,7 @@ fn os_disk_keeps_the_bytes_of_a_map_whatever_hints_it_gets() {
         map.release();
     }
     map.lock(100..200).expect("lock in memory");
-    assert_eq!(map.slice(0, 10_000), [7; 10_000]);
+    assert_eq!(read_map(&map, 0, 10_000), [7; 10_000]);
 }
 
 /// Runs the tests of `OsDisk` again, on the code for other systems.

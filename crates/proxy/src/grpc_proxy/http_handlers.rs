@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use api::page::ProxyPage;
+use api::http::ProxyEndpoint;
 use api::service::Rpc;
 use bytes::Bytes;
 use client::Client;
@@ -34,24 +34,24 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn get(proxy: &Proxy, method: &Method, path: &str) -> Response<Bytes> {
     let members = &proxy.members;
-    let Some(route) = ProxyPage::find(path) else {
+    let Some(route) = ProxyEndpoint::find(path) else {
         return http_response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     };
     match route {
-        ProxyPage::Metrics => Box::pin(member_metrics(members)).await,
-        ProxyPage::OwnMetrics => {
+        ProxyEndpoint::Metrics => Box::pin(member_metrics(members)).await,
+        ProxyEndpoint::OwnMetrics => {
             let text =
                 proxy.metrics.render(proxy.kv.cached_entries(), proxy.watch_ranges.coalesced());
             http_response(StatusCode::OK, METRICS, text)
         }
-        ProxyPage::Health | ProxyPage::OwnHealth if method != Method::GET => {
+        ProxyEndpoint::Health | ProxyEndpoint::OwnHealth if method != Method::GET => {
             let mut http_response =
                 http_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
             http_response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
             http_response
         }
-        ProxyPage::Health => health(check_read(members).await),
-        ProxyPage::OwnHealth => health(check_read_and_watch(members).await),
+        ProxyEndpoint::Health => health(check_read(members).await),
+        ProxyEndpoint::OwnHealth => health(check_read_and_watch(members).await),
     }
 }
 

@@ -10,7 +10,7 @@ pub enum Start {
     /// On its data, as the only member of a new cluster.
     Forced,
     /// On its data, without checking the pages, because it cannot be replaced for this reason.
-    Damaged(String),
+    Corrupted(String),
     /// For the first time, as an initial member.
     Founder,
     /// For the first time, and only under this ID.

@@ -36,7 +36,7 @@ fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, St
         Ok((hash, _)) if is_of_compaction_without_keys(reader, hash) => Ok(None),
         Ok((hash, _)) => Ok(Some(hash)),
         Err(mvcc::Error::Compacted | mvcc::Error::Future | mvcc::Error::Retired) => Ok(None),
-        Err(corruption @ (mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. })) => {
+        Err(corruption @ (mvcc::Error::Backend(_) | mvcc::Error::Corrupted { .. })) => {
             Err(corruption.to_string())
         }
     }
@@ -76,7 +76,7 @@ pub enum HashCheckResult {
     /// changes.
     Diverged,
     /// The database has a corrupted page, or was deleted.
-    Damaged,
+    Corrupted,
 }
 
 impl HashCheckResult {
@@ -87,7 +87,7 @@ impl HashCheckResult {
         Self::Disputed,
         Self::Outvoted,
         Self::Diverged,
-        Self::Damaged,
+        Self::Corrupted,
     ];
 
     /// The name that operators see.
@@ -99,7 +99,7 @@ impl HashCheckResult {
             Self::Disputed => "disputed",
             Self::Outvoted => "outvoted",
             Self::Diverged => "diverged",
-            Self::Damaged => "damaged",
+            Self::Corrupted => "damaged",
         }
     }
 }
@@ -133,7 +133,7 @@ impl HashCheck {
     /// [`HashCheckResult::Diverged`].
     pub(super) fn evaluate(&self, cluster: &Cluster) -> HashCheckResult {
         if self.damage.is_some() {
-            return HashCheckResult::Damaged;
+            return HashCheckResult::Corrupted;
         }
         let mut results = (0..self.hashes.len())
             .map(|position| compare_with_majority(&self.votes(position), cluster));

@@ -171,7 +171,7 @@ impl<D: Disk> Monitor<D> {
         let mut journal = stored.clone();
         journal.meta.has_known_origin |= matches!(start, Start::Founder | Start::First(_));
         let mut earliest_stop = Duration::ZERO;
-        if matches!(start, Start::Damaged(_)) {
+        if matches!(start, Start::Corrupted(_)) {
             journal.stage = Stage::Healthy;
             earliest_stop =
                 RESUME_BACKOFF * (1 << journal.meta.resumptions.min(RESUME_DOUBLINGS_MAX));
@@ -504,8 +504,8 @@ impl<D: Disk> Monitor<D> {
             HashCheckResult::Diverged => self.on_diverged(&hash_check, &local_state, cluster),
             // Only a second such result stops the member, because the hash of an etcd member can be
             // wrong during a compaction.
-            HashCheckResult::Outvoted | HashCheckResult::Damaged if was_healthy => {}
-            HashCheckResult::Outvoted | HashCheckResult::Damaged => {
+            HashCheckResult::Outvoted | HashCheckResult::Corrupted if was_healthy => {}
+            HashCheckResult::Outvoted | HashCheckResult::Corrupted => {
                 let reason = self.describe_corruption(&hash_check);
                 let blocker = self.stop_blocker(state, &hash_check, &local_state);
                 let advice = match blocker {
@@ -740,7 +740,7 @@ impl<D: Disk> Monitor<D> {
                 !self.is_correct_minority
                     && !hash_check.has_majority(local_state, Relation::Differs, cluster)
             }
-            result => matches!(result, HashCheckResult::Outvoted | HashCheckResult::Damaged),
+            result => matches!(result, HashCheckResult::Outvoted | HashCheckResult::Corrupted),
         };
         // A compaction during the hash check invalidates the comparison, but the next hash check
         // can query the same voter.
@@ -784,7 +784,7 @@ impl<D: Disk> Monitor<D> {
         let interval = self.options.interval;
         let delay = match result {
             HashCheckResult::Confirmed if self.alarms.is_empty() => interval,
-            HashCheckResult::Outvoted | HashCheckResult::Damaged if was_healthy => RETRY_BACKOFF,
+            HashCheckResult::Outvoted | HashCheckResult::Corrupted if was_healthy => RETRY_BACKOFF,
             _ => {
                 self.retries = DOUBLINGS_MAX.min(retries + 1);
                 interval.min(elapsed.max(RETRY_BACKOFF) * (1 << retries))

@@ -404,7 +404,7 @@ impl<D: Disk> StartupRecovery<D> {
             Step::Start(_) | Step::Propose { .. } | Step::Copy(_) => return Ok(step),
         };
         self.set_stage(Stage::Resuming)?;
-        Ok(Step::Start(Start::Damaged(reason)))
+        Ok(Step::Start(Start::Corrupted(reason)))
     }
 
     fn is_rolled_back(&self) -> bool {

@@ -374,7 +374,7 @@ impl RunningMember {
 fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
     let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
     for (local, is_other_healthy, expected_result) in [
-        (6, true, HashCheckResult::Damaged),
+        (6, true, HashCheckResult::Corrupted),
         (5, false, HashCheckResult::Unknown),
         (5, true, HashCheckResult::Disputed),
     ] {

@@ -22,7 +22,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-use api::page::ClientPage;
+use api::http::ClientEndpoint;
 use bytes::Bytes;
 use cluster::standby::{FilterDecision, Requirement};
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
@@ -37,7 +37,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::http::gateway::{self, Body, Gateway};
 use crate::task::{TaskMessage, Tasks};
 use crate::transport::{Remote, Transport};
-use crate::{Activity, Limits, Link, Metrics, Port, SettingsRequest, State, WatchInput};
+use crate::{Activity, Limits, Link, Metrics, Port, State, WatchInput};
 pub(crate) use body::{RequestBody, ResponseBody};
 use checks::{Check, CheckGroup};
 use route::{Route, Target};
@@ -79,7 +79,6 @@ struct Shared {
     gateway: Gateway,
     activity: Arc<Activity>,
     watch: SyncSender<WatchInput>,
-    settings: Option<SyncSender<SettingsRequest>>,
     /// Held while the report of `/debug/busy` is made.
     busy_report_lock: tokio::sync::Mutex<()>,
 }
@@ -97,7 +96,6 @@ impl HttpEndpoints {
             limits,
             activity: Arc::clone(&link.activity),
             watch: link.watch.clone(),
-            settings: link.settings.clone(),
             busy_report_lock: tokio::sync::Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
@@ -246,7 +244,7 @@ impl Shared {
 
     async fn serve_endpoint(
         &self,
-        endpoint: ClientPage,
+        endpoint: ClientEndpoint,
         request: Request<RequestBody>,
         remote: Remote,
     ) -> HttpResponse {
@@ -255,21 +253,21 @@ impl Shared {
         }
         let query = request.uri().query().unwrap_or_default();
         let group = match endpoint {
-            ClientPage::Busy => return busy::handle(self, request, remote).await,
-            ClientPage::Settings => return settings::handle(self, request, remote).await,
-            ClientPage::SelfHeal => return self_heal::handle(self, request, remote).await,
-            ClientPage::Standby => return standby::handle(self, request, remote).await,
-            ClientPage::Metrics => return scrape::handle(self, request.headers()).await,
+            ClientEndpoint::Busy => return busy::handle(self, request, remote).await,
+            ClientEndpoint::Settings => return settings::handle(self, request, remote).await,
+            ClientEndpoint::SelfHeal => return self_heal::handle(self, request, remote).await,
+            ClientEndpoint::Standby => return standby::handle(self, request, remote).await,
+            ClientEndpoint::Metrics => return scrape::handle(self, request.headers()).await,
             _ if request.method() != Method::GET => return method_not_allowed(),
-            ClientPage::Version => return self.version(),
-            ClientPage::Vars => return vars::handle(&self.state),
-            ClientPage::Health => return checks::health(self, query).await,
-            ClientPage::Live | ClientPage::LiveSerializableRead => CheckGroup::LIVE,
-            ClientPage::Ready => CheckGroup::READY,
-            ClientPage::ReadyDataCorruption => CheckGroup::ready(&[Check::DataCorruption]),
-            ClientPage::ReadySerializableRead => CheckGroup::ready(&[Check::SerializableRead]),
-            ClientPage::ReadyLinearizableRead => CheckGroup::ready(&[Check::LinearizableRead]),
-            ClientPage::ReadyNonLearner => CheckGroup::ready(&[Check::NonLearner]),
+            ClientEndpoint::Version => return self.version(),
+            ClientEndpoint::Vars => return vars::handle(&self.state),
+            ClientEndpoint::Health => return checks::health(self, query).await,
+            ClientEndpoint::Live | ClientEndpoint::LiveSerializableRead => CheckGroup::LIVE,
+            ClientEndpoint::Ready => CheckGroup::READY,
+            ClientEndpoint::ReadyDataCorruption => CheckGroup::ready(&[Check::DataCorruption]),
+            ClientEndpoint::ReadySerializableRead => CheckGroup::ready(&[Check::SerializableRead]),
+            ClientEndpoint::ReadyLinearizableRead => CheckGroup::ready(&[Check::LinearizableRead]),
+            ClientEndpoint::ReadyNonLearner => CheckGroup::ready(&[Check::NonLearner]),
         };
         checks::handle(self, group, query).await
     }
@@ -312,24 +310,24 @@ impl Shared {
 
 /// What an endpoint needs of a standby. `/health` passes the gate itself, since its failures have a
 /// format of their own.
-fn requirement_of(endpoint: ClientPage, method: &Method) -> Requirement {
+fn requirement_of(endpoint: ClientEndpoint, method: &Method) -> Requirement {
     match endpoint {
-        ClientPage::Busy => Requirement::LocalData,
-        ClientPage::Settings if method == Method::POST => Requirement::LocalData,
-        ClientPage::Ready
-        | ClientPage::ReadyDataCorruption
-        | ClientPage::ReadySerializableRead
-        | ClientPage::ReadyLinearizableRead
-        | ClientPage::ReadyNonLearner => Requirement::Service,
-        ClientPage::Settings
-        | ClientPage::SelfHeal
-        | ClientPage::Standby
-        | ClientPage::Metrics
-        | ClientPage::Version
-        | ClientPage::Vars
-        | ClientPage::Health
-        | ClientPage::Live
-        | ClientPage::LiveSerializableRead => Requirement::Nothing,
+        ClientEndpoint::Busy => Requirement::LocalData,
+        ClientEndpoint::Settings if method == Method::POST => Requirement::LocalData,
+        ClientEndpoint::Ready
+        | ClientEndpoint::ReadyDataCorruption
+        | ClientEndpoint::ReadySerializableRead
+        | ClientEndpoint::ReadyLinearizableRead
+        | ClientEndpoint::ReadyNonLearner => Requirement::Service,
+        ClientEndpoint::Settings
+        | ClientEndpoint::SelfHeal
+        | ClientEndpoint::Standby
+        | ClientEndpoint::Metrics
+        | ClientEndpoint::Version
+        | ClientEndpoint::Vars
+        | ClientEndpoint::Health
+        | ClientEndpoint::Live
+        | ClientEndpoint::LiveSerializableRead => Requirement::Nothing,
     }
 }
 

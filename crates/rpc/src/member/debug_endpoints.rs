@@ -8,13 +8,13 @@ use crate::SettingsCall;
 /// The options are fixed when the member starts. By default the endpoints are served, and
 /// `/debug/settings` responds that nothing can be changed.
 #[derive(Clone, Debug, Default)]
-pub struct DebugPages {
+pub struct DebugEndpoints {
     pub(crate) is_disabled: bool,
     pub(crate) allows_tls_path_changes: bool,
     pub(crate) settings: Option<SyncSender<SettingsCall>>,
 }
 
-impl DebugPages {
+impl DebugEndpoints {
     /// `--enable-debug-pages`: with `false`, both endpoints and `/debug/self-heal` return 404, as
     /// in etcd.
     #[must_use]

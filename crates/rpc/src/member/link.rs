@@ -8,7 +8,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{Activity, Limits, Metrics, SettingsRequest, SharedTask, State, Tracer};
+use crate::{Activity, Limits, Metrics, SharedTask, State, Tracer};
 
 /// The queues and the shared state that a reactor uses. Each reactor has its own clone.
 #[derive(Clone, Debug)]
@@ -39,8 +39,6 @@ pub struct Link {
     pub tracer: Option<Tracer>,
     /// Where calls are recorded.
     pub activity: Arc<Activity>,
-    /// To the owner of the member's settings, unless [`State::debug_pages`] has a queue to it.
-    pub settings: Option<SyncSender<SettingsRequest>>,
 }
 
 impl Link {

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use crate::member::authenticator::TokenOwner;
 use crate::member::pool::Pool;
 use crate::member::shared_load::SharedLoad;
-use crate::{DebugPages, Login, PeerReleases, RangeMemory, Standby};
+use crate::{DebugEndpoints, Login, PeerReleases, RangeMemory, Standby};
 
 /// Whether, at any time since startup, the cluster could tolerate the loss of another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub struct State {
     /// The authentication settings and tokens.
     pub login: Login,
     /// The options of `/debug/busy` and `/debug/settings`.
-    pub debug_pages: DebugPages,
+    pub debug_endpoints: DebugEndpoints,
     /// The memory for the responses of large ranges; `None` without a memory limit.
     pub range_memory: Option<RangeMemory>,
     /// The bytes of applied values that are not in the database's file yet.
@@ -126,7 +126,7 @@ impl State {
             auth: RwLock::default(),
             auth_version: AtomicU64::new(0),
             login: Login::default(),
-            debug_pages: DebugPages::default(),
+            debug_endpoints: DebugEndpoints::default(),
             range_memory: None,
             unwritten_bytes: AtomicUsize::new(0),
             apply_nanos: AtomicU64::new(0),

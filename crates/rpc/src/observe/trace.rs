@@ -123,7 +123,7 @@ impl Traces {
                     None
                 }
                 Kind::Refused(_) => operations.pop_front(),
-                Kind::Canceled | Kind::Compacted { .. } | Kind::Denied(_) | Kind::Damaged => {
+                Kind::Canceled | Kind::Compacted { .. } | Kind::Denied(_) | Kind::Corrupted => {
                     watchers.remove(watch_id)
                 }
                 Kind::Progress | Kind::Events { .. } => None,

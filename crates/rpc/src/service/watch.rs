@@ -187,7 +187,7 @@ pub(crate) fn respond(
             reason = Status::from(*error).to_string();
             message.cancel_reason = &reason;
         }
-        Kind::Damaged => return Err(super::corruption_status()),
+        Kind::Corrupted => return Err(super::corruption_status()),
         Kind::Progress => {}
         Kind::Events { events, prev_kv, fragment } => {
             let max_fragment_bytes =

@@ -63,7 +63,7 @@ impl SnapshotCursor {
         while self.blobs.len() < READ_AHEAD_BLOBS && self.offset < size {
             let mut blob = vec![0; BLOB_BYTES];
             let read = self.image.read_at(self.offset, &mut blob).map_err(|error| match error {
-                bolt::Error::Damaged(_) => {
+                bolt::Error::Corrupted(_) => {
                     tracing::error!(%error, "failed to read the backend for a snapshot");
                     crate::service::corruption_status()
                 }

@@ -80,10 +80,11 @@ impl Map for Gated<MemMap> {
         self.0.len()
     }
 
-    #[expect(deprecated, reason = "the other method is unsafe, and the store is small")]
-    fn slice(&self, offset: u64, len: usize) -> &[u8] {
+    #[expect(unsafe_code, reason = "the trait's method is unsafe")]
+    unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
         self.1.pass();
-        self.0.slice(offset, len)
+        // SAFETY: the caller keeps the same contract.
+        unsafe { self.0.slice_unchecked(offset, len) }
     }
 }
 

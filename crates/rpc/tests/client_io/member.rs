@@ -162,7 +162,6 @@ impl Member {
             metrics: Arc::clone(&metrics),
             tracer: None,
             activity: Arc::new(rpc::Activity::new(None)),
-            settings: None,
         };
         spawn(&mock, &inbox, move |mock, inbox| mock.consensus(events, &inbox));
         spawn(&mock, &inbox, move |mock, inbox| mock.commands(&commands, &inbox));

@@ -9,8 +9,8 @@ use super::Config;
 use crate::{LaunchError, Url};
 
 impl Config {
-    /// [`LaunchError::advice`], with the name, the paths and the URLs of this member in place of
-    /// their placeholders.
+    /// What the operator does about this error. The commands have the name, the paths and the URLs
+    /// of this member.
     #[must_use]
     pub fn advice_for(&self, error: &LaunchError) -> String {
         let data_dir = self.data_dir();
@@ -18,7 +18,7 @@ impl Config {
         let existing_ancestor =
             error.path().unwrap_or(&data_dir).ancestors().find(|path| path.exists());
         let path = shell::path(existing_ancestor.unwrap_or(Path::new(".")));
-        error.advice_with(&MemberWords { path, ..self.words() })
+        error.advice(&MemberWords { path, ..self.words() })
     }
 
     /// The words for this member that the settings give.
@@ -55,7 +55,7 @@ impl Config {
     /// The peer URL of another member, after the options with which curl presents this member's
     /// certificate.
     fn curl_args_for_peer(&self, local_urls: &[String]) -> String {
-        let tls = self.peer_tls.as_ref().map_or_else(|| self.peer_security.clone(), Into::into);
+        let tls = self.peer_security.clone();
         let mut args = Vec::new();
         for (option, file) in [
             ("--cacert", tls.trusted_ca),

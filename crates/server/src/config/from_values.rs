@@ -34,7 +34,6 @@ macro_rules! conversions {
                     extensive_metrics: values.text(&table::METRICS) == "extensive",
                     client_tls: tls::Options::default(),
                     peer_security: tls::Options::default(),
-                    peer_tls: None,
                     discovery: None,
                     auto_compaction: None,
                     auto_defrag_ratio: DefragRatio::default(),

@@ -1,13 +1,13 @@
 //! The options of a member that [`Config`](crate::Config) does not have.
 
-use rpc::DebugPages;
+use rpc::DebugEndpoints;
 use settings::ExtraSettings;
 
 /// Further options for [`Member::try_launch`](crate::Member::try_launch). The defaults are those of
 /// the `etcd` binary.
 #[derive(Clone, Debug, Default)]
 pub struct LaunchOptions {
-    pub(crate) debug_endpoints: DebugPages,
+    pub(crate) debug_endpoints: DebugEndpoints,
     pub(crate) extra_settings: ExtraSettings,
     pub(crate) reports_to_systemd: bool,
     pub(crate) has_forced_setting: bool,
@@ -16,8 +16,7 @@ pub struct LaunchOptions {
 }
 
 impl LaunchOptions {
-    /// The settings that [`Config`](crate::Config) has no field for. They replace an earlier
-    /// [`self_heal_dry_run`](Self::self_heal_dry_run), which is one of them.
+    /// The settings that [`Config`](crate::Config) has no field for.
     ///
     /// ```
     /// use server::LaunchOptions;
@@ -32,14 +31,16 @@ impl LaunchOptions {
     }
 
     /// The options of the endpoints under `/debug` that etcd does not have.
+    #[doc(hidden)]
     #[must_use]
-    pub fn with_pages(self, debug_endpoints: DebugPages) -> Self {
+    pub fn with_debug_endpoints(self, debug_endpoints: DebugEndpoints) -> Self {
         Self { debug_endpoints, ..self }
     }
 
     /// With `true`, a slow startup reports its status to systemd, and extends the unit's start
     /// timeout while it makes progress. This is opt-in, because the application owns the unit. The
-    /// application also reports that it is [ready](crate::systemd::ready).
+    /// application also reports that it is ready.
+    #[doc(hidden)]
     #[must_use]
     pub fn reporting_to_systemd(self, reports: bool) -> Self {
         Self { reports_to_systemd: reports, ..self }
@@ -51,13 +52,5 @@ impl LaunchOptions {
     #[must_use]
     pub fn with_forced_setting(self, has_forced_setting: bool) -> Self {
         Self { has_forced_setting, ..self }
-    }
-
-    /// `--self-heal-dry-run`: with `true`, the member runs the periodic hash check and reports what
-    /// self-healing would do. It otherwise behaves as without
-    /// [`Config::self_heal`](crate::Config::self_heal), even if that is set.
-    #[must_use]
-    pub fn self_heal_dry_run(self, is_dry_run: bool) -> Self {
-        Self { extra_settings: self.extra_settings.with_self_heal_dry_run(is_dry_run), ..self }
     }
 }

@@ -7,20 +7,14 @@ use settings::ExtraSettings;
 use super::options;
 use super::security::Security;
 use super::version_pin::VersionPin;
-use crate::{Config, LaunchError, LaunchOptions, StartError};
+use crate::{Config, LaunchError, LaunchOptions};
 
 impl Config {
     /// Runs the startup checks that write no file and open no socket: certificates, token keys, and
     /// the initial cluster if the member has no WAL yet. Logs the same warnings as startup, and
     /// returns all errors that would prevent it.
     #[must_use]
-    pub fn preflight(&self, options: &LaunchOptions) -> Vec<StartError> {
-        self.launch_errors(options).into_iter().map(Into::into).collect()
-    }
-
-    /// Like [`Config::preflight`], with the errors of [`crate::Member::try_launch`].
-    #[must_use]
-    pub fn launch_errors(&self, options: &LaunchOptions) -> Vec<LaunchError> {
+    pub fn preflight(&self, options: &LaunchOptions) -> Vec<LaunchError> {
         let config = self.clone().with_defaults().without_auto_tls();
         let is_first_start = wal::exists(&OsDisk, &config.wal_dir()).is_ok_and(|exists| !exists);
         let uses_initial_cluster =
@@ -67,7 +61,7 @@ impl Config {
             self.listen_metrics_urls.retain(|url| !url.is_secure());
             self.client_tls = tls::Options::default();
         }
-        if self.peer_auto_tls && self.peer_tls.is_none() && !self.peer_security.has_cert() {
+        if self.peer_auto_tls && !self.peer_security.has_cert() {
             self.peer_auto_tls = false;
             self.listen_peer_urls.retain(|url| !url.is_secure());
             self.peer_security = tls::Options::default();

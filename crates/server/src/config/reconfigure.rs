@@ -87,7 +87,6 @@ impl Reconfigurer {
         let mut config = self.config.clone();
         config.take_changeable(&requested);
         // Only embedding applications set this field, so it has no row in the table.
-        config.peer_tls = requested.peer_tls;
         config.check_access_log()?;
         Ok(config)
     }
@@ -129,11 +128,8 @@ fn has_same_tls_mode(old: &Config, new: &Config) -> bool {
         |tls: &tls::Options| [&tls.cert, &tls.key, &tls.trusted_ca].map(Option::is_some);
     files_set(&old.client_tls) == files_set(&new.client_tls)
         && files_set(&old.peer_security) == files_set(&new.peer_security)
-        && old.peer_tls.is_some() == new.peer_tls.is_some()
 }
 
 fn tls_files_differ(old: &Config, new: &Config) -> bool {
-    old.client_tls != new.client_tls
-        || old.peer_security != new.peer_security
-        || old.peer_tls != new.peer_tls
+    old.client_tls != new.client_tls || old.peer_security != new.peer_security
 }

@@ -71,8 +71,7 @@ impl Security {
 }
 
 fn peer_options(config: &Config) -> Result<Options, LaunchError> {
-    let configured =
-        config.peer_tls.as_ref().map_or_else(|| config.peer_security.clone(), Into::into);
+    let configured = config.peer_security.clone();
     let urls = config.listen_peer_urls.iter();
     let mut options = or_self_signed(config, configured, config.peer_auto_tls, "peer", urls)?;
     options.share_pipes_with(&config.client_tls);

@@ -12,28 +12,26 @@ use shell::MemberWords;
 
 use super::LaunchError;
 
-pub(super) const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
-pub(super) const ADDRESS_NOT_AVAILABLE: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
-pub(super) const BIND_PERMISSION_DENIED: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
-pub(super) const TOO_MANY_LEARNERS: &str = "start this member with the same --max-learners as the others. Standbys count as learners; `etcdctl member list` shows them all";
+const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
+const ADDRESS_NOT_AVAILABLE: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
+const BIND_PERMISSION_DENIED: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
+const TOO_MANY_LEARNERS: &str = "start this member with the same --max-learners as the others. Standbys count as learners; `etcdctl member list` shows them all";
 const CORRECT_SETTING: &str = "correct the setting that the error names. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
 const NEWER_RELEASE: &str = "keep the data, which is not corrupted, and start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version";
 
-pub(super) fn membership_mismatch(MemberWords { peer_urls, name, id, .. }: &MemberWords) -> String {
+fn membership_mismatch(MemberWords { peer_urls, name, id, .. }: &MemberWords) -> String {
     format!(
         "add a new member with `etcdctl member add --learner --peer-urls={peer_urls} -- {name}` before its first start, and run `etcdctl member promote {id}` after it unless it is a standby. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own"
     )
 }
 
-pub(super) fn cluster_unreachable(MemberWords { other_peer, .. }: &MemberWords) -> String {
+fn cluster_unreachable(MemberWords { other_peer, .. }: &MemberWords) -> String {
     format!(
         "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs with `curl {other_peer}/members`, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new"
     )
 }
 
-pub(super) fn already_bootstrapped(
-    MemberWords { id, peer_urls, name, .. }: &MemberWords,
-) -> String {
+fn already_bootstrapped(MemberWords { id, peer_urls, name, .. }: &MemberWords) -> String {
     format!(
         "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove {id}`, `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with --initial-cluster-state=existing, then `etcdctl member promote {id}` unless it is a standby"
     )
@@ -84,13 +82,8 @@ fn restore_snapshot(
 }
 
 impl LaunchError {
-    /// What the operator does next, with a command. Every error has advice.
-    #[must_use]
-    pub fn advice(&self) -> Option<String> {
-        Some(self.advice_with(&MemberWords::default()))
-    }
-
-    pub(crate) fn advice_with(&self, words: &MemberWords) -> String {
+    /// What the operator does next, with a command.
+    pub(crate) fn advice(&self, words: &MemberWords) -> String {
         launch_advice(self, words)
     }
 
@@ -234,7 +227,7 @@ fn backend_advice(cause: &backend::Error, error: &LaunchError, words: &MemberWor
         ),
         Bolt(E::Locked(_)) => file_locked(words),
         Bolt(
-            E::Damaged(_)
+            E::Corrupted(_)
             | E::IncompatibleValue
             | E::KeyRequired
             | E::KeyTooLarge
@@ -253,7 +246,7 @@ fn disk_advice(error: &LaunchError, words: &MemberWords) -> String {
     }
 }
 
-pub(super) fn initial_cluster_advice(error: &InitialError, words: &MemberWords) -> String {
+fn initial_cluster_advice(error: &InitialError, words: &MemberWords) -> String {
     use InitialError as E;
     let advice = match error {
         E::LocalName(_) => {
@@ -284,7 +277,7 @@ fn os_errors(error: &LaunchError) -> impl Iterator<Item = &io::Error> {
     causes.filter_map(|cause| cause.downcast_ref::<io::Error>())
 }
 
-pub(super) fn ownership_advice(MemberWords { dirs, .. }: &MemberWords) -> String {
+fn ownership_advice(MemberWords { dirs, .. }: &MemberWords) -> String {
     let user = rustix::process::geteuid().as_raw();
     format!(
         "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: as root, run `mkdir -p {dirs}` and `chown -R {user} {dirs}`"

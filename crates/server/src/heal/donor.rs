@@ -25,8 +25,8 @@ impl Donor for DataSnapshot {
         self.cluster_id
     }
 
-    fn rows(&self, request: &[u8]) -> Bytes {
-        self.reader.rows_for(request)
+    fn records(&self, request: &[u8]) -> Bytes {
+        self.reader.records_for(request)
     }
 
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
@@ -60,8 +60,8 @@ impl Donor for RunningMember {
         self.0.state.cluster_id
     }
 
-    fn rows(&self, request: &[u8]) -> Bytes {
-        self.committed_snapshot().rows(request)
+    fn records(&self, request: &[u8]) -> Bytes {
+        self.committed_snapshot().records(request)
     }
 
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {

@@ -366,7 +366,9 @@ fn log_outcome(outcome: HashCheckResult) {
         HashCheckResult::Outvoted => {
             warn!("self-heal: a majority has other data; checking once more")
         }
-        HashCheckResult::Damaged => warn!("self-heal: the database is damaged; checking once more"),
+        HashCheckResult::Corrupted => {
+            warn!("self-heal: the database is damaged; checking once more")
+        }
         HashCheckResult::Disputed => warn!("self-heal: the hashes differ, and none has a majority"),
         HashCheckResult::Diverged => {
             warn!("self-heal: a majority may have another history; keeping the data")

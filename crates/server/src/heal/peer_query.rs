@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use bytes::Bytes;
 use cluster::{Cluster, Contact, Member, PeerRelease};
 use mvcc::KvHash;
@@ -176,7 +176,7 @@ impl PeerQuerier {
     }
 
     pub(super) async fn fetch_report(&self, url: &str) -> Option<PeerReport> {
-        PeerReport::from_json(&self.peer_client.get(url, PeerPage::History).await.ok()?.body)
+        PeerReport::from_json(&self.peer_client.get(url, PeerEndpoint::History).await.ok()?.body)
     }
 
     /// Fetches a member's view of the membership, and determines whether it is up to date.
@@ -201,7 +201,7 @@ impl PeerQuerier {
     /// Like [`PeerHttpClient::members`], with the blocked peer URLs, and with whether the member
     /// knows of a failover.
     async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PeerHttpError> {
-        let response = expect_status(self.peer_client.get(url, PeerPage::Members).await?, 200)?;
+        let response = expect_status(self.peer_client.get(url, PeerEndpoint::Members).await?, 200)?;
         let id = response.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
         let id = id.unwrap_or_default();
         let id =
@@ -251,7 +251,7 @@ impl PeerQuerier {
         query: &PeerQuery,
         is_caught_up: bool,
     ) -> Option<PeerResponses> {
-        let response = self.peer_client.get(url, PeerPage::History).await.ok()?;
+        let response = self.peer_client.get(url, PeerEndpoint::History).await.ok()?;
         let heal_report = match response.status {
             200 => Some(PeerReport::from_json(&response.body)?),
             404 => None,
@@ -295,7 +295,7 @@ impl PeerQuerier {
         request: Bytes,
     ) -> Option<Bytes> {
         let call =
-            Call::rows(PeerUrl::parse(url).ok()?, cluster_id, request, self.peer_client.timeout);
+            Call::records(PeerUrl::parse(url).ok()?, cluster_id, request, self.peer_client.timeout);
         let response = self.peer_client.connections.send(call).await.ok()?;
         if response.status == 200 { Some(response.body) } else { None }
     }

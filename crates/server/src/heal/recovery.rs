@@ -372,7 +372,7 @@ fn log_start_mode(start_mode: &Start) {
             };
             info!("local-member-id" = hex(cluster.local_id()), "self-heal: {description}");
         }
-        Start::Damaged(reason) => {
+        Start::Corrupted(reason) => {
             warn!(
                 reason,
                 "self-heal: this member gets no new data now, and starts on its own data"

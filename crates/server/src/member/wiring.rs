@@ -171,16 +171,8 @@ impl LaunchContext<'_> {
         // Apply holds a sender of its own queue, so it does not end by itself.
         .inspect_err(|_| drop(shared.apply.send(apply::Input::Stop)))?;
         let access_log = reporters.access_log_queue();
-        let settings_requests = self.settings_requests.clone();
-        let client_io = threads::client_io::start(
-            shared,
-            to_watch,
-            forwarder,
-            readers,
-            tracer,
-            access_log,
-            settings_requests,
-        );
+        let client_io =
+            threads::client_io::start(shared, to_watch, forwarder, readers, tracer, access_log);
         let threads = Threads {
             inboxes: Arc::clone(&shared.inboxes),
             client_io: Vec::new(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::Duration;
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use apply::{Command, DefragSlots, DefragState, Input, SlotAnswer, SlotReport, SlotStep};
 use cluster::{Cluster, Member, hex};
 use parking_lot::{Mutex, MutexGuard};
@@ -141,7 +141,8 @@ impl DefragCoordinator {
 /// Tries each of a member's URLs until one returns its report.
 pub(super) async fn fetch_report(member: &Member, peer_client: &PeerHttpClient) -> SlotAnswer {
     let mut result = SlotAnswer::Down;
-    for call in member.peer_urls.iter().flat_map(|url| peer_client.call(url, PeerPage::DefragTurn))
+    for call in
+        member.peer_urls.iter().flat_map(|url| peer_client.call(url, PeerEndpoint::DefragSlot))
     {
         match peer_client
             .connections

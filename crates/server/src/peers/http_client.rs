@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use cluster::{Cluster, Contact, InitialError, Member, PeerRelease, Version, hashes, hex};
 use http::{HeaderName, HeaderValue};
 use tracing::warn;
@@ -81,7 +81,7 @@ impl PeerHttpClient {
     }
 
     pub(crate) async fn version(&self, url: &str) -> io::Result<VersionResponse> {
-        self.get(url, PeerPage::Version).await.map(|response| VersionResponse::read(&response))
+        self.get(url, PeerEndpoint::Version).await.map(|response| VersionResponse::read(&response))
     }
 
     /// Reads `/version` at the first URL of a member that responds. Those that fail are logged if
@@ -113,13 +113,13 @@ impl PeerHttpClient {
 
     /// The cluster as the member at `url` knows it.
     pub(crate) async fn members(&self, url: &str) -> Result<Cluster, PeerHttpError> {
-        read_members(self.get(url, PeerPage::Members).await?)
+        read_members(self.get(url, PeerEndpoint::Members).await?)
     }
 
     /// Waits until a member has applied all committed entries. `/downgrade/enabled` is the only
     /// endpoint of etcd's peer port that makes a linearizable read.
     pub(crate) async fn catch_up(&self, url: &str) -> Result<CaughtUp, PeerHttpError> {
-        let response = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
+        let response = expect_status(self.get(url, PeerEndpoint::DowngradeEnabled).await?, 200)?;
         let is_downgrading = response.body.trim_ascii() == b"true";
         Ok(CaughtUp { cluster_id: cluster_id(&response).ok(), is_downgrading })
     }
@@ -149,7 +149,7 @@ impl PeerHttpClient {
         let call = Call {
             headers: vec![(CLUSTER_ID_HEADER, cluster_id)],
             content: Some(("application/json", content.into())),
-            ..self.call(url, PeerPage::HashKv).map_err(|err| to_error(&err))?
+            ..self.call(url, PeerEndpoint::HashKv).map_err(|err| to_error(&err))?
         };
         // Hashing is slow and rare. On a pooled connection, the delay would trigger a hedged
         // request, and the member would hash twice.
@@ -171,11 +171,11 @@ impl PeerHttpClient {
     }
 
     /// Sends a GET request, and returns the response whatever its status.
-    pub(crate) async fn get(&self, url: &str, endpoint: PeerPage) -> io::Result<Answer> {
+    pub(crate) async fn get(&self, url: &str, endpoint: PeerEndpoint) -> io::Result<Answer> {
         self.connections.send(self.call(url, endpoint)?).await
     }
 
-    pub(crate) fn call(&self, url: &str, endpoint: PeerPage) -> io::Result<Call> {
+    pub(crate) fn call(&self, url: &str, endpoint: PeerEndpoint) -> io::Result<Call> {
         Ok(Call::get(PeerUrl::parse(url).map_err(io::Error::other)?, endpoint.path(), self.timeout))
     }
 }

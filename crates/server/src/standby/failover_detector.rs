@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::page::PeerPage;
+use api::http::PeerEndpoint;
 use cluster::standby::succession::Successor;
 use cluster::standby::{FailoverDetector, MembersResponse};
 use cluster::{Cluster, hex};
@@ -222,7 +222,7 @@ fn log_successor(id: u64, is_superseded: bool) {
 
 /// The cluster of the member at `url`, with its successor if the member knows of one.
 async fn query_cluster(peer_client: &PeerHttpClient, url: &str) -> Option<MembersResponse> {
-    let response = peer_client.get(url, PeerPage::Members).await.ok()?;
+    let response = peer_client.get(url, PeerEndpoint::Members).await.ok()?;
     let successor = response.headers.get(SUCCESSOR_HEADER);
     let successor = successor.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
     Some(MembersResponse { cluster: read_members(response).ok()?, successor })

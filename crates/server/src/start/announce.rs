@@ -11,7 +11,6 @@ use metrics::Metrics;
 use platform::{Disk, OsDisk, Resources};
 use prometheus::IntGauge;
 use tracing::{info, warn};
-use transport::human_size;
 
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};
 
@@ -236,7 +235,7 @@ pub(crate) fn quota(config: &Config) {
             info!(
                 "quota-name" = NAME,
                 "quota-size-bytes" = bytes,
-                "quota-size" = human_size(bytes),
+                "quota-size" = gotext::size(bytes),
                 "{message}"
             );
         }

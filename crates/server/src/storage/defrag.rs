@@ -8,7 +8,6 @@ use backend::{Backend, Committed, Committer, DefragProgress};
 use gotext::std_duration;
 use platform::{Clock, Disk, OsClock};
 use tracing::info;
-use transport::human_size;
 
 use super::step_size::StepSize;
 
@@ -57,9 +56,9 @@ impl Defragmentation {
         info!(
             path = %old_db.path().display(),
             "current-db-size-bytes" = old_db.size(),
-            "current-db-size" = human_size(old_db.size()),
+            "current-db-size" = gotext::size(old_db.size()),
             "current-db-size-in-use-bytes" = old_db.live_size(),
-            "current-db-size-in-use" = human_size(old_db.live_size()),
+            "current-db-size-in-use" = gotext::size(old_db.live_size()),
             "defragmenting"
         );
         Self {
@@ -100,8 +99,8 @@ impl Defragmentation {
             DefragProgress::Copied(bytes) if now >= self.log_progress_at => {
                 self.log_progress_at = now + PROGRESS_INTERVAL;
                 info!(
-                    copied = human_size(bytes),
-                    "of-at-most" = human_size(committer.view().live_size()),
+                    copied = gotext::size(bytes),
+                    "of-at-most" = gotext::size(committer.view().live_size()),
                     "still defragmenting"
                 );
             }
@@ -116,10 +115,10 @@ impl Defragmentation {
             path = %after.path().display(),
             "current-db-size-bytes-diff" = size_diff(after.size(), self.size_before),
             "current-db-size-bytes" = after.size(),
-            "current-db-size" = human_size(after.size()),
+            "current-db-size" = gotext::size(after.size()),
             "current-db-size-in-use-bytes-diff" = size_diff(after.live_size(), self.in_use_before),
             "current-db-size-in-use-bytes" = after.live_size(),
-            "current-db-size-in-use" = human_size(after.live_size()),
+            "current-db-size-in-use" = gotext::size(after.live_size()),
             took = std_duration(now - self.started_at),
             "finished defragmenting directory"
         );
@@ -148,11 +147,11 @@ pub(crate) fn at_start<D: Disk>(
     if size.saturating_sub(in_use) < threshold {
         info!(
             "current-db-size-bytes" = size,
-            "current-db-size" = human_size(size),
+            "current-db-size" = gotext::size(size),
             "current-db-size-in-use-bytes" = in_use,
-            "current-db-size-in-use" = human_size(in_use),
+            "current-db-size-in-use" = gotext::size(in_use),
             "bootstrap-defrag-threshold-bytes" = threshold,
-            "bootstrap-defrag-threshold" = human_size(threshold),
+            "bootstrap-defrag-threshold" = gotext::size(threshold),
             "Skipping defragmentation"
         );
         return Ok(());

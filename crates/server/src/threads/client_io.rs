@@ -6,8 +6,7 @@ use std::thread::JoinHandle;
 
 use platform::Clock;
 use rpc::{
-    AccessLog, Activity, ForwardedRequest, Inbox, Link, Reactor, RequestIds, SettingsRequest,
-    Tracer, WatchInput,
+    AccessLog, Activity, ForwardedRequest, Inbox, Link, Reactor, RequestIds, Tracer, WatchInput,
 };
 
 use crate::LaunchError;
@@ -16,8 +15,7 @@ use crate::shared::Shared;
 use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
 
-/// Starts one thread for each inbox. `forwarder_queue` takes the requests to the leader, and
-/// `settings` takes the requests about the settings.
+/// Starts one thread for each inbox. `forwarder_queue` takes the requests to the leader.
 pub(crate) fn start(
     shared: &Shared<'_>,
     watch_queue: SyncSender<WatchInput>,
@@ -25,7 +23,6 @@ pub(crate) fn start(
     (reader, leases): (mvcc::Reader, lease::Reader),
     tracer: Option<Tracer>,
     access_log: Option<Arc<AccessLog>>,
-    settings: Option<SyncSender<SettingsRequest>>,
 ) -> Result<Vec<JoinHandle<()>>, LaunchError> {
     let link = Link {
         consensus: shared.consensus.clone(),
@@ -44,7 +41,6 @@ pub(crate) fn start(
         metrics: Arc::clone(&shared.metrics),
         tracer,
         activity: Arc::new(Activity::new(access_log)),
-        settings,
     };
     let start = |(reactor_id, inbox): (u8, &Arc<Inbox>)| {
         let ids = RequestIds::new(shared.state.member_id, reactor_id, shared.clock.unix_time());

@@ -158,8 +158,8 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         let yielder = Yielder::default();
         let result = self.committer.commit_in_steps(batch, |step| match step {
             // A compaction commits in quick succession, and must not starve requests of CPU.
-            CommitStep::RowsRemoved => yielder.yield_if_due(),
-            CommitStep::RowsSet => records_set_at = clock.monotonic(),
+            CommitStep::RecordsRemoved => yielder.yield_if_due(),
+            CommitStep::RecordsSet => records_set_at = clock.monotonic(),
             CommitStep::PagesMerged => merged_at = clock.monotonic(),
         });
         let committed = match result {

@@ -257,7 +257,7 @@ impl Owner for EventReceiver {
         Some(Arc::new(RunningMember(Arc::clone(&self.requests))))
     }
 
-    fn defrag_turn(&self) -> Option<String> {
+    fn defrag_slot(&self) -> Option<String> {
         self.defrag_coordinator.report_body()
     }
 

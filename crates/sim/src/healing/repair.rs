@@ -35,7 +35,7 @@ impl World {
         let Some(backend_reader) = self.nodes[node].records() else { return Ok(()) };
         let mut repairer = PageRepairer::new(bolt::ReadTx::clone(&backend_reader.snapshot()));
         for (_, source_peer) in self.repair_sources(node) {
-            let repaired = repairer.repair(|query| Some(source_peer.rows_for(&query)));
+            let repaired = repairer.repair(|query| Some(source_peer.records_for(&query)));
             self.record_repaired_pages(node, repaired.map_err(io::Error::other)?.len());
         }
         Ok(())
@@ -52,7 +52,7 @@ impl World {
             source_peers
                 .iter()
                 .find(|(at, _)| at == url)
-                .map(|(_, backend_reader)| backend_reader.rows_for(&query))
+                .map(|(_, backend_reader)| backend_reader.records_for(&query))
         })?;
         self.record_repaired_pages(node, repaired.len());
         Ok(())

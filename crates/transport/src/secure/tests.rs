@@ -1,9 +1,11 @@
 //! Tests of handshakes over the loopback address, with certificates that are made by the tests.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use testkit::Scratch;
 use testkit::authority::{Authority, HERE, params};
+use tls::Version::{V12, V13};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -27,18 +29,16 @@ fn issue(
     name: &str,
     names: &[&str],
     trusted: &Authority,
-) -> TlsFiles {
+) -> Options {
     let mut expected = params("member", names);
     // A certificate that names no purposes is good for both directions.
     expected.extended_key_usages.clear();
     let (cert, key) = issuer.sign(&expected);
-    TlsFiles {
-        cert: write(dir, &format!("{name}.crt"), &cert),
-        key: write(dir, &format!("{name}.key"), &key),
-        trusted_ca: write(dir, &format!("{name}-ca.crt"), &trusted.pem),
-        min: TlsVersion::V12,
-        max: TlsVersion::V13,
-    }
+    let mut options = Options::default();
+    options.cert = Some(write(dir, &format!("{name}.crt"), &cert));
+    options.key = Some(write(dir, &format!("{name}.key"), &key));
+    options.trusted_ca = Some(write(dir, &format!("{name}-ca.crt"), &trusted.pem));
+    options
 }
 
 /// Connects `client` to `server` at `host`, and sends a few bytes each way. Returns the results of
@@ -77,22 +77,23 @@ fn members_of_one_authority_speak() {
     let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let [one, two] = ["one", "two"].map(|name| issue(&authority, &dir, name, HERE, &authority));
-    let cases = [
-        (TlsVersion::V12, TlsVersion::V12),
-        (TlsVersion::V12, TlsVersion::V13),
-        (TlsVersion::V13, TlsVersion::V13),
-    ];
+    let limited = |options: &Options, min, max| {
+        let mut options = options.clone();
+        (options.min_version, options.max_version) = (Some(min), Some(max));
+        options
+    };
+    let cases = [(V12, V12), (V12, V13), (V13, V13)];
     for (min, max) in cases {
-        let server = Tls::load(&TlsFiles { min, max, ..one.clone() }).expect("a server");
-        let client = Tls::load(&two).expect("a client");
+        let server = Tls::new(&limited(&one, min, max)).expect("a server");
+        let client = Tls::new(&two).expect("a client");
         for host in ["localhost", "127.0.0.1"] {
             let (served, called) = exchange(&server, &client, host);
             served.expect("served");
             called.expect("called");
         }
     }
-    let new = Tls::load(&TlsFiles { min: TlsVersion::V13, ..one.clone() }).expect("a server");
-    let old = Tls::load(&TlsFiles { max: TlsVersion::V12, ..two }).expect("a client");
+    let new = Tls::new(&limited(&one, V13, V13)).expect("a server");
+    let old = Tls::new(&limited(&two, V12, V12)).expect("a client");
     let (served, called) = exchange(&new, &old, "localhost");
     assert!(served.is_err() && called.is_err(), "versions that do not meet");
 }
@@ -102,7 +103,7 @@ fn untrusted_certificates_are_rejected_on_both_sides() {
     let dir = Scratch::new("tls");
     let local = Authority::new(AUTHORITY);
     let remote = Authority::new(AUTHORITY);
-    let load = |files: &TlsFiles| Tls::load(files).expect("files that fit");
+    let load = |files: &Options| Tls::new(files).expect("files that fit");
     let member = load(&issue(&local, &dir, "member", HERE, &local));
     let untrusted = load(&issue(&remote, &dir, "stranger", HERE, &local));
     let (served, called) = exchange(&member, &untrusted, "localhost");
@@ -120,7 +121,7 @@ fn a_peer_address_must_match_its_certificate() {
     let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let load = |name: &str, names: &[&str]| {
-        Tls::load(&issue(&authority, &dir, name, names, &authority)).expect("files that fit")
+        Tls::new(&issue(&authority, &dir, name, names, &authority)).expect("files that fit")
     };
     let server = load("server", HERE);
     let cases = [
@@ -142,9 +143,9 @@ fn a_certificate_is_replaced_while_the_member_runs() {
     let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let elsewhere = issue(&authority, &dir, "server", &["elsewhere.invalid"], &authority);
-    let server = Tls::load(&elsewhere).expect("a server");
+    let server = Tls::new(&elsewhere).expect("a server");
     let client = issue(&authority, &dir, "client", HERE, &authority);
-    let client = Tls::load(&client).expect("a client");
+    let client = Tls::new(&client).expect("a client");
     assert!(exchange(&server, &client, "localhost").1.is_err());
     issue(&authority, &dir, "server", HERE, &authority);
     exchange(&server, &client, "localhost").1.expect("the new certificate");
@@ -159,29 +160,29 @@ fn unusable_tls_files_are_reported() {
     let empty = write(&dir, "empty", "");
     let broken = write(&dir, "broken", "-----BEGIN CERTIFICATE-----\nAAAA\n");
     let missing = dir.join("missing");
-    let with = |change: &dyn Fn(&mut TlsFiles)| {
+    let with = |change: &dyn Fn(&mut Options)| {
         let mut files = good.clone();
         change(&mut files);
         files
     };
     let cases = [
-        (with(&|files| files.cert.clone_from(&missing)), "missing: "),
-        (with(&|files| files.cert.clone_from(&empty)), "empty: tls: "),
-        (with(&|files| files.cert.clone_from(&broken)), "broken: "),
-        (with(&|files| files.key.clone_from(&missing)), "missing: "),
-        (with(&|files| files.key.clone_from(&empty)), "empty: "),
+        (with(&|files| files.cert = Some(missing.clone())), "missing: "),
+        (with(&|files| files.cert = Some(empty.clone())), "empty: tls: "),
+        (with(&|files| files.cert = Some(broken.clone())), "broken: "),
+        (with(&|files| files.key = Some(missing.clone())), "missing: "),
+        (with(&|files| files.key = Some(empty.clone())), "empty: "),
         (
             with(&|files| files.key.clone_from(&other.key)),
             "other.key: tls: private key does not match public key",
         ),
-        (with(&|files| files.trusted_ca.clone_from(&missing)), "missing: "),
+        (with(&|files| files.trusted_ca = Some(missing.clone())), "missing: "),
         (
-            with(&|files| files.trusted_ca.clone_from(&empty)),
+            with(&|files| files.trusted_ca = Some(empty.clone())),
             "empty: tls: no certificate in the CA bundle",
         ),
     ];
     for (files, expected) in cases {
-        let text = Tls::load(&files).expect_err(expected).to_string();
+        let text = Tls::new(&files).expect_err(expected).to_string();
         assert!(text.contains(expected), "{text} instead of {expected}");
     }
 }
@@ -190,7 +191,7 @@ fn unusable_tls_files_are_reported() {
 fn invalid_handshakes_are_rejected() {
     let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
-    let server = Tls::load(&issue(&authority, &dir, "server", HERE, &authority));
+    let server = Tls::new(&issue(&authority, &dir, "server", HERE, &authority));
     let server = server.expect("a server");
     let hello = [0x16, 3, 1, 0xff, 0xff, 1, 0xff, 0xff, 0xff];
     for bytes in [b"GET /members HTTP/1.1\r\n\r\n".as_slice(), &hello, &[0; 64], b""] {
@@ -214,7 +215,7 @@ async fn distrust_takes_effect(is_at_server: bool) {
     let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let load = |name, trusted: &Authority| {
-        Tls::load(&issue(&authority, &dir, name, HERE, trusted)).expect("valid files")
+        Tls::new(&issue(&authority, &dir, name, HERE, trusted)).expect("valid files")
     };
     let server = load("server", &authority);
     let client = load("client", &authority);

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use tracing::info;
 
-use super::human_size;
 use crate::hex;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -45,9 +44,9 @@ impl Progress {
         self.reported_bytes = transferred_bytes;
         info!(
             "remote-peer-id" = hex(self.peer_id),
-            done = human_size(transferred_bytes),
-            total = self.total_bytes.map(human_size),
-            "per-second" = human_size(rate as u64),
+            done = gotext::size(transferred_bytes),
+            total = self.total_bytes.map(gotext::size),
+            "per-second" = gotext::size(rate as u64),
             "still {} the database of a snapshot",
             self.verb
         );

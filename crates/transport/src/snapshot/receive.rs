@@ -11,7 +11,7 @@ use raft::{Message, MessageType};
 use tracing::{info, warn};
 
 use super::save::{SaveError, TransferHeader, save};
-use super::{InFlight, human_size, index_of};
+use super::{InFlight, index_of};
 use crate::codec::{CodecError, MessageDecoder};
 use crate::hex;
 use crate::incoming::InBody;
@@ -82,7 +82,7 @@ pub(crate) async fn receive(
         "remote-snapshot-sender-id" = sender,
         "incoming-snapshot-index" = index,
         "incoming-snapshot-message-size-bytes" = message_bytes,
-        "incoming-snapshot-message-size" = human_size(message_bytes),
+        "incoming-snapshot-message-size" = gotext::size(message_bytes),
         "receiving database snapshot"
     );
     let in_flight =
@@ -113,7 +113,7 @@ pub(crate) async fn receive(
         "remote-snapshot-sender-id" = sender,
         "incoming-snapshot-index" = index,
         "incoming-snapshot-size-bytes" = bytes,
-        "incoming-snapshot-size" = human_size(bytes),
+        "incoming-snapshot-size" = gotext::size(bytes),
         "download-took" = ?started_at.elapsed(),
         "received and saved database snapshot"
     );

@@ -24,7 +24,7 @@ use crate::headers;
 use crate::peer::Peer;
 use crate::url::PeerUrl;
 
-pub(crate) const PATH: &str = api::page::PeerPage::ResumeSnapshot.path();
+pub(crate) const PATH: &str = api::http::PeerEndpoint::ResumeSnapshot.path();
 const ID_HEADER: HeaderName = HeaderName::from_static("x-snapshot-id");
 const SIZE_HEADER: HeaderName = HeaderName::from_static("x-snapshot-size");
 pub(crate) const OFFSET: HeaderName = HeaderName::from_static("x-snapshot-offset");

@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use super::progress::Progress;
 use super::resume::{self, Transfer};
-use super::{CHUNK_BYTES, CHUNKS_MAX, InFlight, PATH, human_size, index_of};
+use super::{CHUNK_BYTES, CHUNKS_MAX, InFlight, PATH, index_of};
 use crate::body::OutBody;
 use crate::client::ClientConnection;
 use crate::codec::MessageEncoder;
@@ -127,7 +127,7 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: OutgoingSnapshot) -> Snapsho
     let index = index_of(&snapshot.message);
     let to = hex(peer.id);
     let bytes = snapshot.db_bytes + snapshot.message.encoded_len() as u64;
-    let size = human_size(bytes);
+    let size = gotext::size(bytes);
     info!(
         "snapshot-index" = index,
         "remote-peer-id" = to,

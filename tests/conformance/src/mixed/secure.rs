@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use harness::authority;
-use transport::{Call, PeerUrl, Tls, TlsFiles, TlsVersion};
+use transport::{Call, PeerUrl, Tls};
 
 use super::{Fixture, Kind};
 
@@ -43,14 +43,11 @@ impl Authority {
 
     /// A client with a certificate from this CA, which trusts certificates of `trusted`.
     fn client(&self, trusted: &Self) -> Result<Tls, String> {
-        let files = TlsFiles {
-            cert: self.file("peer.crt"),
-            key: self.file("peer.key"),
-            trusted_ca: trusted.file("ca.crt"),
-            min: TlsVersion::V12,
-            max: TlsVersion::V13,
-        };
-        Tls::load(&files).map_err(|e| e.to_string())
+        let mut options = tls::Options::default();
+        options.cert = Some(self.file("peer.crt"));
+        options.key = Some(self.file("peer.key"));
+        options.trusted_ca = Some(trusted.file("ca.crt"));
+        Tls::new(&options).map_err(|e| e.to_string())
     }
 }
 

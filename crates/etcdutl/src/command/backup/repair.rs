@@ -148,7 +148,7 @@ fn repair_pages(file: &ReadTx, source: &mut Database) -> Result<usize> {
             }
         }
         let source_reader = source.backend.reader();
-        repairer.repair(|request| Some(source_reader.rows_for(&request)))?;
+        repairer.repair(|request| Some(source_reader.records_for(&request)))?;
         if repairer.corrupted_pages().is_empty() {
             break;
         }

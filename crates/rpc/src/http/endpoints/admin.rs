@@ -30,7 +30,7 @@ pub(super) fn reject_request(
     head: &Parts,
     remote: &Remote,
 ) -> Option<HttpResponse> {
-    if shared.state.debug_pages.is_disabled {
+    if shared.state.debug_endpoints.is_disabled {
         return Some(error(StatusCode::NOT_FOUND, "404 page not found"));
     }
     reject_caller(shared, head, remote)

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-use api::page::ClientPage;
+use api::http::ClientEndpoint;
 use http::{Method, Uri};
 
 use crate::Port;
@@ -16,7 +16,7 @@ const OLD_PREFIX: &str = "/v3beta/";
 /// What handles a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    Endpoint(ClientPage),
+    Endpoint(ClientEndpoint),
     /// The gateway, with the decoded path under its current prefix.
     Gateway(String),
     /// A redirect to this location.
@@ -74,7 +74,7 @@ impl<'a> Target<'a> {
         }
         let has_escaped_slash =
             self.decoded.matches('/').count() != self.escaped.matches('/').count();
-        match ClientPage::find(&self.decoded) {
+        match ClientEndpoint::find(&self.decoded) {
             Some(endpoint) if !has_escaped_slash && is_served(endpoint, self.port) => {
                 Route::Endpoint(endpoint)
             }
@@ -84,23 +84,23 @@ impl<'a> Target<'a> {
 }
 
 /// Whether a port has an endpoint. The port for metrics has only metrics and health checks.
-fn is_served(endpoint: ClientPage, port: Port) -> bool {
+fn is_served(endpoint: ClientEndpoint, port: Port) -> bool {
     match endpoint {
-        ClientPage::Metrics
-        | ClientPage::Health
-        | ClientPage::Live
-        | ClientPage::LiveSerializableRead
-        | ClientPage::Ready
-        | ClientPage::ReadyDataCorruption
-        | ClientPage::ReadySerializableRead
-        | ClientPage::ReadyLinearizableRead
-        | ClientPage::ReadyNonLearner => true,
-        ClientPage::Version
-        | ClientPage::Vars
-        | ClientPage::Busy
-        | ClientPage::Settings
-        | ClientPage::Standby
-        | ClientPage::SelfHeal => port != Port::Metrics,
+        ClientEndpoint::Metrics
+        | ClientEndpoint::Health
+        | ClientEndpoint::Live
+        | ClientEndpoint::LiveSerializableRead
+        | ClientEndpoint::Ready
+        | ClientEndpoint::ReadyDataCorruption
+        | ClientEndpoint::ReadySerializableRead
+        | ClientEndpoint::ReadyLinearizableRead
+        | ClientEndpoint::ReadyNonLearner => true,
+        ClientEndpoint::Version
+        | ClientEndpoint::Vars
+        | ClientEndpoint::Busy
+        | ClientEndpoint::Settings
+        | ClientEndpoint::Standby
+        | ClientEndpoint::SelfHeal => port != Port::Metrics,
     }
 }
 
@@ -175,8 +175,8 @@ mod tests {
     fn paths_are_routed_as_in_etcd() {
         let redirect = |location: &str| Route::Redirect(location.to_owned());
         for (path, route) in [
-            ("/%68ealth", Route::Endpoint(ClientPage::Health)),
-            ("/debug/%62usy", Route::Endpoint(ClientPage::Busy)),
+            ("/%68ealth", Route::Endpoint(ClientEndpoint::Health)),
+            ("/debug/%62usy", Route::Endpoint(ClientEndpoint::Busy)),
             ("/debug%2Fbusy", Route::NotFound),
             ("/v3%2Fkv/put", Route::NotFound),
             ("/v3alpha/kv/put", Route::NotFound),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::SyncSender;
 
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, StatusCode};
@@ -14,10 +13,7 @@ use tokio::time::timeout;
 use super::{HttpResponse, RequestBody, Shared, admin, error, method_not_allowed};
 use crate::http::gateway::Source as _;
 use crate::transport::Remote;
-use crate::{
-    Requester, SettingsAction, SettingsCall, SettingsRefusal, SettingsReply, SettingsRequest,
-    SettingsRights,
-};
+use crate::{Requester, SettingsAction, SettingsCall, SettingsRefusal, SettingsRights};
 
 const BODY_BYTES_MAX: usize = 64 << 10;
 const USAGE: &str = r#"send {"set": {"NAME": "VALUE"}} or {"reload": true}"#;
@@ -70,57 +66,23 @@ pub(super) async fn handle(
         Ok(parsed) => parsed,
         Err(reason) => return error(StatusCode::BAD_REQUEST, &format!("{reason}; {USAGE}")),
     };
-    let permissions = SettingsRights {
-        may_change_tls_paths: is_root || shared.state.debug_pages.allows_tls_path_changes,
+    let rights = SettingsRights {
+        may_change_tls_paths: is_root || shared.state.debug_endpoints.allows_tls_path_changes,
         may_lower_quota: is_root || !shared.state.is_learner.load(Ordering::Relaxed),
     };
-    send_to_settings_task(
-        shared,
-        SettingsCall { action, requester, force, rights: permissions, answer: None },
-    )
-    .await
-}
-
-/// The owner's response; `None` if it has dropped the request, or if its queue is full.
-type SettingsResult = Option<Result<SettingsReply, SettingsRefusal>>;
-
-async fn send_to_settings_task(shared: &Shared, call: SettingsCall) -> HttpResponse {
-    let result = match (&shared.state.debug_pages.settings, &shared.settings) {
-        (Some(queue), _) => send_call(queue, call).await,
-        (None, Some(queue)) => send_request(queue, call).await,
-        (None, None) => {
-            let text =
-                "this member is part of another program, which takes no changes of its settings";
-            return error(StatusCode::NOT_IMPLEMENTED, text);
-        }
+    let Some(queue) = &shared.state.debug_endpoints.settings else {
+        let text = "this member is part of another program, which takes no changes of its settings";
+        return error(StatusCode::NOT_IMPLEMENTED, text);
     };
-    match result {
+    let (sender, receiver) = oneshot::channel();
+    // A call that the queue rejects is dropped, and that ends the wait for its response.
+    drop(queue.try_send(SettingsCall { action, requester, force, rights, answer: Some(sender) }));
+    match receiver.await.ok() {
         Some(Ok(reply)) => admin::json_response(&reply),
         Some(Err(SettingsRefusal::Invalid(reason))) => error(StatusCode::BAD_REQUEST, &reason),
         Some(Err(SettingsRefusal::Forbidden(reason))) => error(StatusCode::FORBIDDEN, &reason),
         None => error(StatusCode::SERVICE_UNAVAILABLE, "the member is busy or stops; try again"),
     }
-}
-
-async fn send_call(queue: &SyncSender<SettingsCall>, call: SettingsCall) -> SettingsResult {
-    let (sender, receiver) = oneshot::channel();
-    // A request that the queue rejects is dropped, and that ends the wait for its response.
-    drop(queue.try_send(SettingsCall { answer: Some(sender), ..call }));
-    receiver.await.ok()
-}
-
-/// Sends the request to a settings owner that does not receive the client's permissions, so changes
-/// to TLS file paths are authorised here.
-async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -> SettingsResult {
-    let SettingsCall { action, requester, rights: permissions, .. } = call;
-    if let SettingsAction::Set(values) = &action
-        && let Err(rejection) = values.keys().try_for_each(|name| permissions.check_change(name))
-    {
-        return Some(Err(rejection));
-    }
-    let (sender, receiver) = oneshot::channel();
-    drop(queue.try_send(SettingsRequest { action, requester, answer: Some(sender) }));
-    Some(receiver.await.ok()?.map(SettingsReply::from).map_err(SettingsRefusal::Invalid))
 }
 
 pub(super) async fn read_body(mut body: RequestBody) -> Result<Vec<u8>, String> {

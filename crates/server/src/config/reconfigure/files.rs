@@ -65,8 +65,7 @@ impl StartupPipes {
 
 /// The options for clients, and those for peers.
 pub(super) fn tls_options(config: &Config) -> [Options; 2] {
-    let peers = config.peer_tls.as_ref().map_or_else(|| config.peer_security.clone(), Into::into);
-    [config.client_tls.clone(), peers]
+    [config.client_tls.clone(), config.peer_security.clone()]
 }
 
 pub(super) fn paths(options: &Options) -> [Option<&Path>; 6] {

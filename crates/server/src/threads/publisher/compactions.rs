@@ -8,7 +8,6 @@ use gotext::std_duration;
 use metrics::Metrics;
 use rpc::State;
 use tracing::info;
-use transport::human_size;
 
 /// Measures the compaction that is in progress.
 #[derive(Debug, Default)]
@@ -70,9 +69,9 @@ impl CompactionMeter {
             "number-of-keys-compacted" = keys_removed,
             hash = hash.map_or(0, |hash| hash.hash),
             "current-db-size-bytes" = bytes,
-            "current-db-size" = human_size(bytes),
+            "current-db-size" = gotext::size(bytes),
             "current-db-size-in-use-bytes" = in_use,
-            "current-db-size-in-use" = human_size(in_use),
+            "current-db-size-in-use" = gotext::size(in_use),
             "finished scheduled compaction"
         );
     }

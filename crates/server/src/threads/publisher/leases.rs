@@ -3,7 +3,6 @@
 use apply::Applier;
 use apply::quota::LEASE_COST;
 use tracing::warn;
-use transport::human_size;
 
 /// Warns if leases take at least half of the database, and returns whether they do.
 #[cold]
@@ -14,7 +13,7 @@ pub(super) fn warn_if_leases_fill_db(applier: &Applier) -> bool {
     if is_filling {
         warn!(
             leases,
-            "db-size-in-use" = human_size(in_use),
+            "db-size-in-use" = gotext::size(in_use),
             "leases fill the database; find the client that grants them with etcdctl top, and revoke them, or raise --quota-backend-bytes"
         );
     }

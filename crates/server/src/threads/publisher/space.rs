@@ -16,7 +16,6 @@ use prometheus::Gauge;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use tracing::{info, warn};
-use transport::human_size;
 
 /// The maximum number of prefixes in a log line.
 const PREFIXES_MAX: usize = 5;
@@ -143,11 +142,11 @@ fn log_quota(usage: &Usage) {
 }
 
 fn log_event(event: &SpaceEvent, capacity: SpaceUsage) {
-    let size = |bytes: Option<u64>| bytes.map_or_else(|| "none".to_owned(), human_size);
+    let size = |bytes: Option<u64>| bytes.map_or_else(|| "none".to_owned(), gotext::size);
     match event {
         SpaceEvent::Compaction(revision) => info!(
             revision,
-            "db-size-in-use" = human_size(capacity.in_use),
+            "db-size-in-use" = gotext::size(capacity.in_use),
             quota = size(capacity.quota),
             "disk-available" = size(capacity.disk_free_and_needed().map(|(free, _)| free)),
             "auto-free: compacting to make room"
@@ -167,7 +166,7 @@ fn log_event(event: &SpaceEvent, capacity: SpaceUsage) {
             log_disk("the disk is nearly full, and no quorum has room, so writes stop", capacity);
         }
         SpaceEvent::Join => warn!(
-            "db-size" = human_size(capacity.size),
+            "db-size" = gotext::size(capacity.size),
             quota = size(capacity.quota),
             "auto-free: raising NOSPACE, because this member has no room either"
         ),
@@ -199,10 +198,10 @@ fn log_disk(message: &str, capacity: SpaceUsage) {
     let disk = capacity.disk.unwrap_or_default();
     let advice = disk_advice(&disk, capacity.size);
     warn!(
-        "data-dir-available" = human_size(disk.free),
-        "wal-dir-available" = human_size(disk.log_free),
-        "db-size" = human_size(capacity.size),
-        "wal-size" = human_size(disk.log_bytes),
+        "data-dir-available" = gotext::size(disk.free),
+        "wal-dir-available" = gotext::size(disk.log_free),
+        "db-size" = gotext::size(capacity.size),
+        "wal-size" = gotext::size(disk.log_bytes),
         advice,
         "auto-free: {message}"
     );
@@ -219,13 +218,13 @@ fn log_prefix_scan(prefixes: &[PrefixSize], capacity: SpaceUsage) {
     let describe = |size: &PrefixSize| {
         let name =
             if size.prefix.is_empty() { "(no folder)".into() } else { show_prefix(&size.prefix) };
-        let growth = human_size(size.new_bytes);
-        format!("{name} grew by {growth} to {} in {} keys", human_size(size.bytes), size.keys)
+        let growth = gotext::size(size.new_bytes);
+        format!("{name} grew by {growth} to {} in {} keys", gotext::size(size.bytes), size.keys)
     };
     let descriptions: Vec<String> = prefixes.iter().take(PREFIXES_MAX).map(describe).collect();
     warn!(
-        "db-size-in-use" = human_size(capacity.in_use),
-        "current-keys" = human_size(current_key_bytes),
+        "db-size-in-use" = gotext::size(capacity.in_use),
+        "current-keys" = gotext::size(current_key_bytes),
         prefixes = descriptions.join(", "),
         "{message}"
     );

@@ -11,7 +11,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::advance;
-use transport::{Call, Connections, LeasesPerRequest, PeerUrl, RENEWALS_PER_REQUEST_MAX, Socket};
+use transport::{
+    Call, Connections, KEEP_ALIVES_PER_REQUEST_MAX, LeasesPerRequest, PeerUrl, Socket,
+};
 
 use super::node::{Node, SLOW_LEASE};
 
@@ -252,13 +254,13 @@ async fn one_request_queries_many_ttls() {
     let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
     // The node rejects the third.
     let leases = [(8, true), (0, true), (1, false), (8, false)];
-    for count in [leases.len(), RENEWALS_PER_REQUEST_MAX] {
+    for count in [leases.len(), KEEP_ALIVES_PER_REQUEST_MAX] {
         let queries: Vec<_> = leases.into_iter().cycle().take(count).collect();
         let keys = [Some(Some(1)), Some(None), None, Some(Some(0))];
         let expected: Vec<_> = (0..count).filter_map(|at| Some((at, keys[at % 4]?))).collect();
         assert_eq!(times_to_live(&url, &queries).await, (Some(LeasesPerRequest::Many), expected));
     }
-    let too_many = [(8, false); RENEWALS_PER_REQUEST_MAX + 1];
+    let too_many = [(8, false); KEEP_ALIVES_PER_REQUEST_MAX + 1];
     assert_eq!(times_to_live(&url, &too_many).await, (None, vec![]));
 }
 
@@ -289,9 +291,9 @@ async fn one_request_renews_many_leases() {
     let (result, responses) = renew(&url, &[1, 0, 1, i64::MIN]).await;
     assert_eq!(result, Some(LeasesPerRequest::Many));
     assert_eq!(responses, [(0, Some(60)), (1, None), (2, Some(60)), (3, None)]);
-    let (_, responses) = renew(&url, &[-1; RENEWALS_PER_REQUEST_MAX]).await;
-    assert_eq!(responses.len(), RENEWALS_PER_REQUEST_MAX);
-    assert_eq!(renew(&url, &[1; RENEWALS_PER_REQUEST_MAX + 1]).await, (None, vec![]));
+    let (_, responses) = renew(&url, &[-1; KEEP_ALIVES_PER_REQUEST_MAX]).await;
+    assert_eq!(responses.len(), KEEP_ALIVES_PER_REQUEST_MAX);
+    assert_eq!(renew(&url, &[1; KEEP_ALIVES_PER_REQUEST_MAX + 1]).await, (None, vec![]));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use testkit::authority::{Authority, HERE, params};
 use testkit::{PATIENCE, Port, Scratch, eventually};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use transport::codec::{MessageDecoder, is_link_heartbeat};
-use transport::{Config, Event, STREAM_MESSAGES_MAX, Tls, TlsFiles, TlsVersion};
+use transport::{Config, Event, STREAM_MESSAGES_MAX, Tls};
 
 use super::node::{Node, VALID_HEADERS, join, listen, message};
 
@@ -373,13 +373,13 @@ fn more_than_a_socket_takes_arrives_over_tls() {
     let dir = Scratch::new("streams");
     let authority = Authority::new("peers");
     let (cert, key) = authority.sign(&params("member", HERE));
-    let [cert, key, trusted_ca] =
+    let mut options = tls::Options::default();
+    [options.cert, options.key, options.trusted_ca] =
         [("cert", cert), ("key", key), ("ca", authority.pem)].map(|(name, text)| {
             std::fs::write(dir.join(name), text).expect("a file");
-            dir.join(name)
+            Some(dir.join(name))
         });
-    let files = TlsFiles { cert, key, trusted_ca, min: TlsVersion::V12, max: TlsVersion::V13 };
-    let tls = Tls::load(&files).expect("valid files");
+    let tls = Tls::new(&options).expect("valid files");
     let [one, two] =
         [1, 2].map(|id| Node::start_changed(id, |config| config.tls = Some(tls.clone())));
     join(&one, &two);

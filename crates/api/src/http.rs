@@ -35,7 +35,7 @@ macro_rules! endpoints {
 
 endpoints! {
     /// An HTTP endpoint on a member's client and metrics ports.
-    ClientPage {
+    ClientEndpoint {
         Metrics = "/metrics",
         Health = "/health",
         Live = "/livez",
@@ -56,7 +56,7 @@ endpoints! {
 
 endpoints! {
     /// An endpoint of a member's peer port.
-    PeerPage {
+    PeerEndpoint {
         Message = "/raft",
         Stream = "/raft/stream/",
         Snapshot = "/raft/snapshot",
@@ -67,9 +67,9 @@ endpoints! {
         Promote = "/members/promote/",
         HashKv = "/members/hashkv",
         History = "/members/history",
-        Rows = "/members/rows",
+        Records = "/members/rows",
         Database = "/members/database",
-        DefragTurn = "/members/defrag",
+        DefragSlot = "/members/defrag",
         DowngradeEnabled = "/downgrade/enabled",
         LeaseRenew = "/leases",
         LeaseTimeToLive = "/leases/internal",
@@ -78,7 +78,7 @@ endpoints! {
 
 endpoints! {
     /// An endpoint of the gRPC proxy's ports.
-    ProxyPage {
+    ProxyEndpoint {
         Metrics = "/metrics",
         Health = "/health",
         OwnMetrics = "/proxy/metrics",
@@ -96,17 +96,29 @@ mod tests {
 
     #[test]
     fn no_endpoint_shadows_another() {
-        assert!(ClientPage::ALL.iter().all(|page| ClientPage::find(page.path()) == Some(*page)));
-        assert!(PeerPage::ALL.iter().all(|page| PeerPage::find(page.path()) == Some(*page)));
-        assert!(ProxyPage::ALL.iter().all(|page| ProxyPage::find(page.path()) == Some(*page)));
+        assert!(
+            ClientEndpoint::ALL
+                .iter()
+                .all(|endpoint| ClientEndpoint::find(endpoint.path()) == Some(*endpoint))
+        );
+        assert!(
+            PeerEndpoint::ALL
+                .iter()
+                .all(|endpoint| PeerEndpoint::find(endpoint.path()) == Some(*endpoint))
+        );
+        assert!(
+            ProxyEndpoint::ALL
+                .iter()
+                .all(|endpoint| ProxyEndpoint::find(endpoint.path()) == Some(*endpoint))
+        );
     }
 
     #[test]
     fn only_a_path_with_a_final_slash_has_paths_below_it() {
-        assert_eq!(PeerPage::find("/members/promote/7"), Some(PeerPage::Promote));
-        assert_eq!(PeerPage::find("/members/promote"), None);
-        assert_eq!(PeerPage::find("/members/7"), None);
-        assert_eq!(ClientPage::find("/readyz/"), None);
-        assert_eq!(ClientPage::find("/livez/non_learner"), None);
+        assert_eq!(PeerEndpoint::find("/members/promote/7"), Some(PeerEndpoint::Promote));
+        assert_eq!(PeerEndpoint::find("/members/promote"), None);
+        assert_eq!(PeerEndpoint::find("/members/7"), None);
+        assert_eq!(ClientEndpoint::find("/readyz/"), None);
+        assert_eq!(ClientEndpoint::find("/livez/non_learner"), None);
     }
 }
