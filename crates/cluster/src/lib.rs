@@ -17,7 +17,7 @@ mod conf_change;
 mod contact;
 mod denylist;
 pub mod hashes;
-mod hex_id;
+pub mod hex_id;
 mod initial;
 mod json;
 pub mod lineage;
@@ -29,7 +29,6 @@ mod reconfiguration;
 pub mod releases;
 mod repair;
 mod restart_readiness;
-pub mod standby;
 mod v2store;
 mod version;
 

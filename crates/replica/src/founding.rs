@@ -14,7 +14,7 @@ use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
 /// The term of all entries in the new log.
-pub(crate) const TERM: u64 = 1;
+pub const TERM: u64 = 1;
 
 /// Writes the members of `cluster` to the database, and its consistent index in the new Raft log.
 ///

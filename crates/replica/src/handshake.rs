@@ -8,11 +8,13 @@
 
 use bytes::Bytes;
 
-pub(crate) const VERSION: u8 = 1;
-pub(crate) const RECORD_BYTES: usize = 32;
+/// The first byte.
+pub const VERSION: u8 = 1;
+/// The size of a record.
+pub const RECORD_BYTES: usize = 32;
 
 /// The records and the trailer of a handshake.
-pub(crate) fn split(handshake: &[u8]) -> (&[[u8; RECORD_BYTES]], &[u8]) {
+pub fn split(handshake: &[u8]) -> (&[[u8; RECORD_BYTES]], &[u8]) {
     handshake.strip_prefix(&[VERSION]).unwrap_or_default().as_chunks()
 }
 

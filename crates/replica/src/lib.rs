@@ -19,9 +19,8 @@ mod ballast;
 pub mod boot;
 mod forwarded;
 pub mod founding;
-mod handshake;
+pub mod handshake;
 mod hashes;
-pub mod heal;
 mod held_appends;
 pub mod index_cache;
 pub mod invariants;
@@ -39,7 +38,6 @@ pub mod relay;
 mod replica;
 mod retention;
 mod slow_leader;
-pub mod standby;
 mod term_start;
 mod time_limits;
 mod wal_writes;
@@ -47,7 +45,7 @@ mod wal_writes;
 pub use ballast::{Ballast, DiskFullAction};
 pub use hashes::to_hash;
 pub use log_writer::LogWriter;
-pub use member_type::has_added_itself;
+pub use member_type::{MemberType, has_added_itself};
 pub use message::{
     ConfProposal, Effect, Event, LeaseRequest, LeaseResponse, LogStep, Persist, ProbeOutcome,
     Proposal, ReadDelay,
@@ -57,9 +55,10 @@ pub use replica::{
     UNAPPLIED_MAX,
 };
 pub use retention::{Purged, Retention};
-pub use term_start::TermStart;
+pub use term_start::{TermStart, term_checksum};
 pub use time_limits::TimeLimits;
 
-/// The permissions of the directories and files that etcd makes.
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
+/// The permissions of the directories that etcd makes.
+pub const DIR_MODE: u32 = 0o700;
+/// The permissions of the files that etcd makes.
+pub const FILE_MODE: u32 = 0o600;

@@ -15,24 +15,26 @@ pub fn has_added_itself(id: u64) -> bool {
 
 /// Whether a member is meant to become a voter, or to stay a learner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemberType {
+pub enum MemberType {
+    /// It is promoted once it has caught up.
     Voter,
+    /// It is never promoted automatically.
     Learner,
 }
 
 impl MemberType {
     /// The type encoded in an ID, if any.
-    pub(crate) fn from_id(id: u64) -> Option<Self> {
+    pub fn from_id(id: u64) -> Option<Self> {
         [Self::Voter, Self::Learner].into_iter().find(|member_type| member_type.id(id) == id)
     }
 
     /// The type of the member that replaces `old`.
-    pub(crate) fn for_successor_of(old: &Member) -> Self {
+    pub fn for_successor_of(old: &Member) -> Self {
         if old.is_learner { Self::from_id(old.id).unwrap_or(Self::Learner) } else { Self::Voter }
     }
 
     /// The ID that encodes this type, and has the lower half of `seed`.
-    pub(crate) fn id(self, seed: u64) -> u64 {
+    pub fn id(self, seed: u64) -> u64 {
         let serial = seed & SERIAL_MASK;
         let member_type = match self {
             Self::Voter => "voter",

@@ -9,20 +9,17 @@ use raft::Entry;
 /// The beginning of the last term of a log. The default stands for an unknown one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TermStart {
-    pub(crate) term: u64,
+    /// The term.
+    pub term: u64,
     /// The index of the leader's empty entry.
-    pub(crate) index: u64,
-    /// The [`checksum`] of the term, once it has a request.
-    pub(crate) checksum: Option<u32>,
+    pub index: u64,
+    /// The [`term_checksum`] of the term, once it has a request.
+    pub checksum: Option<u32>,
 }
 
 impl TermStart {
     /// Follows entries that are appended. `term_before` gives the term of the entry before them.
-    pub(crate) fn follow(
-        &mut self,
-        entries: &[Entry],
-        term_before: impl FnOnce(u64) -> Option<u64>,
-    ) {
+    pub fn follow(&mut self, entries: &[Entry], term_before: impl FnOnce(u64) -> Option<u64>) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         if self.term == last.term && self.checksum.is_some() {
             return;
@@ -32,10 +29,10 @@ impl TermStart {
             *self = Self {
                 term: last.term,
                 index: term_entries[0].index,
-                checksum: checksum(term_entries),
+                checksum: term_checksum(term_entries),
             };
         } else if self.term == last.term {
-            self.checksum = checksum(term_entries);
+            self.checksum = term_checksum(term_entries);
         } else {
             *self = Self::default();
         }
@@ -43,6 +40,6 @@ impl TermStart {
 }
 
 /// The checksum of the first request among entries. Requests have IDs that are never repeated.
-pub(crate) fn checksum(entries: &[Entry]) -> Option<u32> {
+pub fn term_checksum(entries: &[Entry]) -> Option<u32> {
     entries.iter().find(|entry| !entry.data.is_empty()).map(|entry| crc32c::crc32c(&entry.data))
 }

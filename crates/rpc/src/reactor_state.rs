@@ -9,8 +9,14 @@ use std::sync::Arc;
 use api::etcdserverpb::ResponseHeader;
 use api::service::Kind;
 use api::{Error, Status};
-use cluster::standby::{Denial, Requirement};
 use grpc::server::{Head, deadline_error, deadline_grace};
+use load::Load;
+use pending::Pending;
+pub(crate) use pending::{
+    Attachment, CONSENSUS_QUEUE_FULL, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal,
+    PendingRead, QuotaHold, ReadBatch, ReadOp,
+};
+use standby::{Denial, Requirement};
 use tokio::time::Instant;
 
 use crate::call::CallInfo;
@@ -20,12 +26,6 @@ use crate::message::Frame;
 use crate::observe::Observer;
 use crate::task::Tasks;
 use crate::{Limits, Link, RequestIds};
-use load::Load;
-use pending::Pending;
-pub(crate) use pending::{
-    Attachment, CONSENSUS_QUEUE_FULL, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal,
-    PendingRead, QuotaHold, ReadBatch, ReadOp,
-};
 
 /// What all calls of a reactor share. Handlers write responses into `frame`, and leave requests to
 /// other threads in `pending`. At the end of the iteration [`ReactorState::submit`] sends all of

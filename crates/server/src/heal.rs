@@ -1,4 +1,4 @@
-//! `--self-heal`: performs the network and disk I/O for the decisions of [`replica::heal`].
+//! `--self-heal`: performs the network and disk I/O for the decisions of [`heal`].
 //!
 //! Startup recovery ([`recovery`]) runs before the member starts, and [`monitor`] while it runs. A
 //! member that detects corruption cannot shut down gracefully, because that would write to the
@@ -17,10 +17,10 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
+use heal::{HealFiles, Loss};
 use platform::OsDisk;
 use replica::BootError;
 use replica::boot::{Files, Start};
-use replica::heal::Loss;
 use settings::ExtraSettings;
 use tracing::{error, warn};
 use transport::Tls;
@@ -46,10 +46,10 @@ pub(crate) fn launch<T>(
     report: &StartReport,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
 ) -> Result<T, LaunchError> {
-    let files = config.files();
-    let to_launch_error = |err| disk_error(&files, err);
+    let files = HealFiles(config.files());
+    let to_launch_error = |err| disk_error(&files.0, err);
     loop {
-        let start_mode = recovery::admit(config, extra_settings, tls, &files, report)?;
+        let start_mode = recovery::admit(config, extra_settings, tls, &files.0, report)?;
         let record = HealRecord::new(files.history().map_err(to_launch_error)?, false);
         match start(&start_mode, Some(Arc::new(record))) {
             // With `--force-new-cluster` the operator has declared this data authoritative, so
@@ -68,8 +68,8 @@ pub(crate) fn launch_dry_run<T>(
     config: &Config,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
 ) -> Result<T, LaunchError> {
-    let files = config.files();
-    let history = files.history().map_err(|err| disk_error(&files, err))?;
+    let files = HealFiles(config.files());
+    let history = files.history().map_err(|err| disk_error(&files.0, err))?;
     let result =
         start(&config.default_start_mode(), Some(Arc::new(HealRecord::new(history, true))));
     result.inspect_err(|error| {
@@ -110,11 +110,11 @@ fn log_repaired_pages(pages: &[backend::CorruptedPage]) {
 }
 
 /// Exits the process when a thread detects corruption. Without `--self-heal` this is [`fatal`].
-pub(crate) struct CorruptionExit(Option<Files<OsDisk>>);
+pub(crate) struct CorruptionExit(Option<HealFiles<OsDisk>>);
 
 impl CorruptionExit {
     pub(crate) fn new(config: &Config) -> Self {
-        Self(if config.self_heal { Some(config.files()) } else { None })
+        Self(if config.self_heal { Some(HealFiles(config.files())) } else { None })
     }
 
     pub(crate) fn exit(&self, context: &str, err: &dyn Display) -> ! {

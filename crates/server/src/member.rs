@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use cluster::standby::takeover::Plan;
+use ::standby::takeover::Plan;
 use platform::{OsClock, Resources};
 use replica::boot::Start;
 use rpc::{Limits, ReactorMessage, State};

@@ -1,4 +1,4 @@
-//! `--standby`: performs the network and disk I/O for the decisions of [`cluster::standby`].
+//! `--standby`: performs the network and disk I/O for the decisions of [`standby`].
 //!
 //! Its tasks run on the `peers` thread: [`startup`] admits clients, [`lag`] measures replication
 //! lag, and [`calls`] serves `/standby`. A member that accepts a failover records it and restarts,
@@ -15,13 +15,13 @@ mod startup;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster::standby::takeover::Plan;
-use cluster::standby::{Contact, Lag};
+use cluster::Contact;
 use platform::{Clock, OsClock, OsDisk, uptime};
 use replica::TimeLimits;
-use replica::standby::StandbyFiles;
 use rpc::{Standby, StandbyCall, State};
 use settings::ExtraSettings;
+use standby::takeover::Plan;
+use standby::{DetectorLimits, Lag, StandbyFiles};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tracing::info;
@@ -122,7 +122,7 @@ impl Tasks {
         let data_age = files.age(OsClock::new().unix_time(), uptime());
         let lag = Lag::new(
             extra_settings.standby_max_staleness(),
-            limits.failover_detector().silence,
+            DetectorLimits::new(limits).silence,
             data_age,
         );
         let (standby, calls) = Standby::new(lag);

@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::key_value::KeyValueRef;
 use apply::Outcome;
 use bytes::Bytes;
-use cluster::standby::FilterDecision;
 use mvcc::RangeArgs;
 use replica::Event;
 use replica::admission::KeyScope;
 use replica::relay::Request;
+use standby::FilterDecision;
 
 use self::bulk::{BULK_CLIENT, PendingProbes};
 pub use self::request::KINDS;
@@ -28,10 +28,9 @@ use crate::plan::{MS, Plan, SECOND};
 use crate::process::Output;
 use crate::request_id::{self, CLIENT_REACTOR};
 use crate::rng::Rng;
-use crate::trace;
 use crate::world::{Action, World};
 use crate::write_path::Write;
-use crate::{backups, rbac};
+use crate::{backups, rbac, trace};
 
 /// A request that waits for its response.
 #[derive(Clone, Debug)]

@@ -1,4 +1,4 @@
-//! Runs with `--self-heal` and `AutoPromoteLearners`. [`replica::heal`] makes the decisions; this
+//! Runs with `--self-heal` and `AutoPromoteLearners`. [`heal`] makes the decisions; this
 //! module performs the resulting I/O, as `server::heal` does.
 
 mod checks;
@@ -16,11 +16,12 @@ use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use bytes::Bytes;
 use cluster::Member;
-use platform::MemDisk;
-use replica::heal::{
-    self, Files, Loss, MemberState, Monitor, MonitorOptions, Start, StartupConfig, StartupRecovery,
+use heal::{
+    self, HealFiles, Loss, MemberState, Monitor, MonitorOptions, StartupConfig, StartupRecovery,
     Step,
 };
+use platform::MemDisk;
+use replica::boot::{Files, Start};
 use replica::{ConfProposal, Event, Promoter};
 
 pub(crate) use self::faults::has_corrupt_record;
@@ -226,7 +227,7 @@ impl World {
             if self.has_operator_errors() { HASH_CHECK_INTERVAL / 2 } else { HASH_CHECK_INTERVAL };
         let options = MonitorOptions { interval, is_dry_run: false };
         let monitor = Box::new(Monitor::new(files.clone(), options, start)?);
-        let mut history = files.history()?;
+        let mut history = HealFiles(files).history()?;
         let is_corrupted = self.start_process(node, start);
         if let Some(process) = &mut self.nodes[node].process {
             process.pending_snapshots = Some(Vec::new());
@@ -238,14 +239,15 @@ impl World {
         } else if is_corrupted && !matches!(start, Start::Forced) {
             self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
-            self.nodes[node].files().record_loss(Loss::Corruption, "the start has failed")?;
+            HealFiles(self.nodes[node].files())
+                .record_loss(Loss::Corruption, "the start has failed")?;
         }
         Ok(())
     }
 
     /// Handles a fatal error as the server does. Returns whether the binary restarts itself.
     pub(crate) fn heal_after_exit(&mut self, node: usize, exit: &Exit) -> bool {
-        let files = self.nodes[node].files();
+        let files = HealFiles(self.nodes[node].files());
         match exit {
             Exit::Disk(reason) => files.record_loss(Loss::Corruption, reason).is_ok(),
             Exit::Fatal(reason) => files.record_loss(Loss::Entries, reason).is_ok(),

@@ -175,7 +175,7 @@ pub struct Process {
     /// With self-healing: snapshots for other members, which the monitor has not taken yet.
     pub pending_snapshots: Option<Vec<Message>>,
     /// With self-healing: the terms that it has applied.
-    pub history: Option<replica::heal::History>,
+    pub history: Option<heal::History>,
     /// The data with which its log begins.
     pub origin: Option<replica::origin::Origin>,
     log: LogWriter<GuardedDisk>,

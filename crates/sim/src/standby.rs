@@ -1,7 +1,7 @@
 //! Disaster recovery runs with `--standby`: among the other faults, an operator performs a
 //! switchover or a failover to the standby site, and makes errors.
 //!
-//! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `endpoint.rs` carry
+//! The decisions are those of [`standby`]. `start.rs`, `member.rs` and `endpoint.rs` carry
 //! them out as the server does, and `commands.rs` as `etcdctl` does. `primary_site.rs` and
 //! `scenarios.rs` have the scenarios, `operator.rs` the recovery procedures, and `checks.rs` the
 //! invariants.
@@ -18,8 +18,8 @@ mod start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::standby::{FailoverRejection, MemberEntry, takeover};
 use platform::MemDisk;
+use standby::{FailoverRejection, MemberEntry, takeover};
 
 use self::member::FailoverState;
 use crate::nemesis::Fault;

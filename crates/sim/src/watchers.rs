@@ -8,9 +8,9 @@ use std::sync::Arc;
 use api::key_value::KeyValueRef;
 use api::service::Rpc;
 use bytes::Bytes;
-use cluster::standby::{FilterDecision, Requirement};
 use mvcc::watch::{Command, Commands, Create, Kind, Options, Outbox, Response, Stats, Unsent};
 use mvcc::{Event, EventKind};
+use standby::{FilterDecision, Requirement};
 
 use crate::observer::Change;
 use crate::plan::{MS, Plan};

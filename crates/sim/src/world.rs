@@ -9,9 +9,9 @@ mod stages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::standby::{MembersRequest, MembersResponse};
 use cluster::{Cluster, InitialCluster};
 use replica::ProbeOutcome;
+use standby::{MembersRequest, MembersResponse};
 
 use self::clusters::ClusterRecords;
 use self::delivery::SnapshotTransfer;

@@ -10,15 +10,15 @@ use super::{Finding, Text, crate_of};
 
 /// The path of the list.
 const LIST: &str = "xtask/src/tidy/fences.txt";
-/// These crates operate or simulate the features, and are not part of the server.
-const TOOLS: [&str; 4] = ["doctor", "etcdctl", "etcdutl", "sim"];
-/// The beginnings of the paths for which the list can make no exception.
-const ORDINARY_START: [&str; 2] = ["crates/replica/src/boot", "crates/server/src/start"];
+/// The crates of the server that have modules for the features. Cargo keeps them out of the core.
+const CRATES: [&str; 2] = ["rpc", "server"];
+/// The beginning of the paths for which the list can make no exception.
+const ORDINARY_START: &str = "crates/server/src/start";
 
 struct Feature {
     /// Its name in the list.
     name: &'static str,
-    /// The name of its module in each crate.
+    /// The name of its crate and of its modules.
     module: &'static str,
     words: &'static [&'static str],
 }
@@ -69,7 +69,7 @@ impl<'a> Fences<'a> {
     }
 
     fn check(&mut self, path: &str, source: &Source, findings: &mut Vec<Finding>) {
-        if !path.starts_with("crates/") || TOOLS.contains(&crate_of(path)) {
+        if !CRATES.contains(&crate_of(path)) {
             return;
         }
         let mentions = mentions(&source.production);
@@ -81,7 +81,7 @@ impl<'a> Fences<'a> {
             };
             let name = feature.name;
             let is_listed = self.unused.remove(format!("{name} {path}").as_str()).is_some();
-            if ORDINARY_START.iter().any(|start| path.starts_with(start)) {
+            if path.starts_with(ORDINARY_START) {
                 let message =
                     format!("the ordinary start must not name {name}; let its caller decide");
                 findings.push(Finding::new(path, first.line, message));
@@ -149,9 +149,9 @@ mod tests {
     #[test]
     fn the_list_excuses_neither_the_start_nor_an_import_of_the_other_feature() {
         let listed = |path, text| report(&format!("standbys {path}"), path, text);
-        assert!(listed("crates/replica/src/boot.rs", "is_standby").contains("ordinary start"));
-        let healing = "crates/replica/src/heal.rs";
-        assert!(listed(healing, "use cluster::standby::Lag;").contains("must not import"));
+        assert!(listed("crates/server/src/start.rs", "is_standby").contains("ordinary start"));
+        let healing = "crates/server/src/heal.rs";
+        assert!(listed(healing, "use standby::Lag;").contains("must not import"));
         assert_eq!(listed(healing, "extra.standby()"), "");
     }
 }

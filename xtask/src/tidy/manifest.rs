@@ -14,6 +14,7 @@ const RANKS: &[&[&str]] = &[
     &["mvcc", "lease", "cluster"],
     &["apply"],
     &["replica"],
+    &["heal", "standby"],
     &["client", "metrics", "sim", "transport"],
     &["doctor", "proxy", "rpc"],
     &["backup", "server", "ui"],
@@ -46,7 +47,7 @@ const RANKS: &[&[&str]] = &[
 /// Deterministic crates, which use no threads, clocks or random numbers.
 pub(crate) const DETERMINISTIC: &[&str] = &[
     "http2", "grpc", "raft", "wal", "bolt", "backend", "auth", "mvcc", "lease", "cluster", "apply",
-    "replica", "settings", "urls",
+    "replica", "heal", "standby", "settings", "urls",
 ];
 
 /// The external crates that a deterministic crate may use. None of them starts threads, reads

@@ -1,13 +1,10 @@
 //! The membership over a backend in memory.
 
 mod denylist;
-mod detector;
 mod initial;
 mod membership;
 mod proposal;
 mod repair;
-mod request_filter;
-mod standby;
 mod stored;
 
 use std::path::Path;

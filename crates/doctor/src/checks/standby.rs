@@ -1,6 +1,6 @@
 //! Checks the standbys' replication lag, and detects a failover.
 
-use cluster::standby::Shortage;
+use standby::Shortage;
 
 use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};

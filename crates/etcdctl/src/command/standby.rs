@@ -1,7 +1,7 @@
 //! The disaster recovery commands for a standby site. Upstream etcdctl does not have them.
 //!
 //! They only send requests and print results. The safety decisions are made in
-//! [`cluster::standby`].
+//! [`standby`].
 
 mod failover;
 mod lost;
@@ -10,12 +10,11 @@ mod status;
 mod switchover;
 
 use std::fmt::Display;
-use std::io;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use cluster::standby::MemberEntry;
 use cobra::{Command, Flag, Kind};
+use standby::MemberEntry;
 
 use crate::exit::{ERROR, Exit};
 use crate::session::{Action, Session};

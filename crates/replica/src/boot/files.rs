@@ -50,22 +50,24 @@ impl<D: Disk> Files<D> {
         self.member_dir.join("index-cache")
     }
 
-    pub(crate) fn failover_record_path(&self) -> PathBuf {
+    /// The path of the record of a failover.
+    pub fn failover_record_path(&self) -> PathBuf {
         self.member_dir.join("takeover")
     }
 
     /// Whether the member has ever accepted a failover. A data directory that cannot be examined
     /// fails later during startup, with etcd's error.
-    pub(crate) fn has_failover_record(&self) -> bool {
+    pub fn has_failover_record(&self) -> bool {
         self.disk.exists(&self.failover_record_path()).unwrap_or(false)
     }
 
-    pub(crate) fn has_wal(&self) -> io::Result<bool> {
+    /// Whether a WAL exists.
+    pub fn has_wal(&self) -> io::Result<bool> {
         wal::exists(&self.disk, &self.wal_dir).map_err(io::Error::other)
     }
 
     /// Reads a small file in the directory `member`, if it exists.
-    pub(crate) fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    pub fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         if !self.disk.exists(path)? {
             return Ok(None);
         }
@@ -78,7 +80,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Replaces a file in the directory `member` atomically and durably.
-    pub(crate) fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    pub fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let temporary = path.with_extension("tmp");
         let file = self.disk.open(&temporary, Open::Truncate(FILE_MODE))?;
         file.write_all_at(bytes, 0)?;
@@ -88,7 +90,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Creates a directory and its missing parents, durably.
-    pub(crate) fn make_dir(&self, dir: &Path) -> io::Result<()> {
+    pub fn make_dir(&self, dir: &Path) -> io::Result<()> {
         let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or(Path::new("."));
         if parent.file_name().is_some() && !self.disk.exists(parent)? {

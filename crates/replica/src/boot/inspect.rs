@@ -116,7 +116,7 @@ impl<D: Disk> Opened<D> {
 
 /// Whether startup will reject the database as that of another cluster. Other failures are left for
 /// startup to report.
-pub(crate) fn has_foreign_database<D: Disk>(files: &Files<D>) -> bool {
+pub fn has_foreign_database<D: Disk>(files: &Files<D>) -> bool {
     // Opening would create a database that is missing.
     if !files.disk.exists(&files.database_path()).unwrap_or(false) {
         return false;

@@ -22,9 +22,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
+use ::standby::{FilterDecision, Requirement};
 use api::http::ClientEndpoint;
+pub(crate) use body::{RequestBody, ResponseBody};
 use bytes::Bytes;
-use cluster::standby::{FilterDecision, Requirement};
+use checks::{Check, CheckGroup};
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use http::{Method, Request, Response, StatusCode, Version};
 use hyper::ext::ReasonPhrase;
@@ -32,15 +34,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioTimer;
 use parking_lot::RwLock;
+use route::{Route, Target};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::http::gateway::{self, Body, Gateway};
 use crate::task::{TaskMessage, Tasks};
 use crate::transport::{Remote, Transport};
 use crate::{Activity, Limits, Link, Metrics, Port, State, WatchInput};
-pub(crate) use body::{RequestBody, ResponseBody};
-use checks::{Check, CheckGroup};
-use route::{Route, Target};
 
 type HttpResponse = Response<Body>;
 
@@ -286,7 +286,7 @@ impl Shared {
         build_response(StatusCode::OK, JSON, text)
     }
 
-    /// Waits until the member's [request filter](cluster::standby::RequestFilter) admits the
+    /// Waits until the member's [request filter](standby::RequestFilter) admits the
     /// request, or says why it does not.
     async fn check_gate(&self, requirement: Requirement) -> Result<(), String> {
         match self.state.gate().judge(requirement) {

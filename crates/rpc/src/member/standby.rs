@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::{Code, Status};
-use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Denial, FailoverRejection, Lag, Report, Shortage};
 use parking_lot::{Mutex, MutexGuard};
+use standby::takeover::Plan;
+use standby::{Announcement, Denial, FailoverRejection, Lag, Report, Shortage};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// The maximum number of queued requests to `/standby`.
@@ -71,7 +71,7 @@ impl Standby {
         platform::uptime().saturating_sub(self.uptime_at_start)
     }
 
-    /// See [`RequestFilter::has_started`](cluster::standby::RequestFilter::has_started).
+    /// See [`RequestFilter::has_started`](standby::RequestFilter::has_started).
     #[must_use]
     pub fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Acquire)

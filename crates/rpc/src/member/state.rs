@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use cluster::Cluster;
-use cluster::standby::RequestFilter;
+use heal;
 use parking_lot::RwLock;
-use replica::heal;
+use standby::RequestFilter;
 use tokio::sync::{Notify, watch};
 
 use crate::member::authenticator::TokenOwner;

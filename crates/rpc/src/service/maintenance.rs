@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::etcdserverpb as pb;
 use api::internal::OpRef;
-use api::{Code, Error, Status};
+use api::{Code, Error, Status, etcdserverpb as pb};
 use bytes::Bytes;
-use cluster::standby::Denial;
 use pb::alarm_request::AlarmAction;
+use standby::Denial;
 use tokio::time::Instant;
 
 use super::{

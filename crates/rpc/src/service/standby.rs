@@ -1,11 +1,11 @@
-//! Asks the [request filter](cluster::standby::RequestFilter) whether a member that has `--standby`
+//! Asks the [request filter](standby::RequestFilter) whether a member that has `--standby`
 //! or is fenced serves a call.
 
 use api::request::RangeRequestRef;
 use api::service::Rpc;
 use api::txn::decode_txn_request;
 use bytes::Bytes;
-use cluster::standby::{FilterDecision, Requirement};
+use standby::{FilterDecision, Requirement};
 
 use super::Result;
 use crate::member::standby::denied;

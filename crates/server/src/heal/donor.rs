@@ -31,7 +31,7 @@ impl Donor for DataSnapshot {
 
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
         let file = self.reader.snapshot();
-        let revision = replica::heal::revision_to_compare(&file)?;
+        let revision = heal::revision_to_compare(&file)?;
         Some((Box::new(DatabaseImage(file.image())), revision))
     }
 }

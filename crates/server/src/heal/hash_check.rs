@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use backend::PageRepairer;
-use replica::heal::{HashCheck, PeerResponses, check_database};
+use heal::{HashCheck, PeerResponses, check_database};
 use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;

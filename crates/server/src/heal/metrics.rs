@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use heal::{HashCheckResult, Repairs, Status};
 use metrics::Metrics;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
-use replica::heal::{HashCheckResult, Repairs, Status};
 use rpc::State;
 
 /// Adds the metrics `etcd_server_self_heal_*`, which export [`State::self_heal`]. A member without

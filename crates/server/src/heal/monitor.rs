@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use cluster::hex;
+use heal::{self, Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions};
 use platform::{Clock, OsClock, OsDisk};
 use replica::Event;
-use replica::heal::{
-    self, Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions, Start,
-};
+use replica::boot::Start;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use api::http::PeerEndpoint;
 use bytes::Bytes;
 use cluster::{Cluster, Contact, Member, PeerRelease};
+use heal::{Answer, PeerHash, PeerReport, PeerResponses, Precheck, Round};
 use mvcc::KvHash;
 use platform::OsDisk;
 use replica::TimeLimits;
-use replica::heal::{Answer, PeerHash, PeerReport, PeerResponses, Precheck, Round};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
@@ -152,7 +152,7 @@ impl PeerQuerier {
     /// voters that could block the member's admission.
     pub(super) async fn fetch_reports(
         &self,
-        precheck_state: &Precheck<'_, OsDisk>,
+        precheck_state: &Precheck<OsDisk>,
     ) -> BTreeMap<String, PeerReport> {
         let started_at = Instant::now();
         let mut pending_urls = BTreeSet::from_iter(precheck_state.urls());

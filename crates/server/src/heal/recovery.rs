@@ -7,11 +7,9 @@ use std::{io, thread};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
-use platform::fs;
-use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile};
-use replica::heal::{
-    Blocker, Files, Join, Precheck, Round, Start, StartupConfig, StartupRecovery, Step,
-};
+use heal::{Blocker, HealFiles, Join, Precheck, Round, StartupConfig, StartupRecovery, Step};
+use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile, fs};
+use replica::boot::{Files, Start};
 use settings::ExtraSettings;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -330,7 +328,7 @@ impl RecoveryLoop<'_> {
             let download = self.querier.download_database(url, self.recovery.cluster_id()).await?;
             let revision = download.revision;
             let bytes = download.bytes;
-            let file = self.files.receive_copy(bytes)?;
+            let file = HealFiles(self.files.clone()).receive_copy(bytes)?;
             info!(from = url, bytes, "self-heal: copying the database of another member");
             let mut logged_at = Instant::now();
             let write = download.finish(|chunk, offset| {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use replica::heal::PeerReport;
+use heal::PeerReport;
 
 use crate::peers::requests::PeerRequests;
 use crate::shared::heal_record::HealRecord;

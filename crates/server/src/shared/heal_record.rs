@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use apply::Applier;
+use heal::History;
 use parking_lot::Mutex;
 use replica::Replica;
-use replica::heal::History;
 use tokio::sync::Notify;
 
 /// The state that the `self-heal` thread shares with apply, the scrub and the transport.
@@ -14,7 +14,7 @@ pub(crate) struct HealRecord {
     pub(crate) is_dry_run: bool,
     /// Apply records each entry here before it applies it.
     pub(crate) history: Mutex<History>,
-    /// See [`replica::heal::PeerReport::is_sound`].
+    /// See [`heal::PeerReport::is_sound`].
     pub(crate) is_verified: AtomicBool,
     /// The member whose message was last rejected because of its history; 0 once the thread
     /// `self-heal` has seen that.

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb::AlarmType;
-use cluster::Member;
-use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Contact, FailoverRejection, Listing, MemberEntry, Report};
+use cluster::{Contact, Member};
 use rpc::{StandbyCall, State};
+use standby::takeover::Plan;
+use standby::{Announcement, FailoverRejection, Listing, MemberEntry, Report};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout_at};

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::http::PeerEndpoint;
-use cluster::standby::succession::Successor;
-use cluster::standby::{FailoverDetector, MembersResponse};
 use cluster::{Cluster, hex};
 use metrics::Metrics;
 use parking_lot::{Mutex, MutexGuard};
 use platform::{OsDisk, uptime};
 use prometheus::IntGauge;
-use replica::standby::StandbyFiles;
 use rpc::State;
+use standby::succession::Successor;
+use standby::{DetectorLimits, FailoverDetector, MembersResponse, StandbyFiles};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -40,7 +39,7 @@ pub(crate) struct SharedDetector {
 impl SharedDetector {
     pub(crate) fn new(config: &Config, is_standby: bool, cluster_id: u64) -> Arc<Self> {
         let files = StandbyFiles(config.files());
-        let limits = config.timeouts().failover_detector();
+        let limits = DetectorLimits::new(config.timeouts());
         let mut failover_detector =
             FailoverDetector::new(is_standby, limits, files.successor(cluster_id), uptime());
         if is_standby {

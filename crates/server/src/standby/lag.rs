@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use platform::{Clock, OsClock, uptime};
 use replica::Event;
+use standby::DetectorLimits;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::warn;
@@ -79,7 +80,7 @@ pub(super) async fn monitor_leader_contact(
     consensus: mpsc::Sender<Event>,
 ) {
     let state = &requests.state;
-    let interval = context.limits.failover_detector().silence / CHECKS_PER_TIMEOUT;
+    let interval = DetectorLimits::new(context.limits).silence / CHECKS_PER_TIMEOUT;
     loop {
         sleep(interval).await;
         if let Some(age) = persisted_at.and_then(|at| OsClock::new().unix_time().checked_sub(at)) {

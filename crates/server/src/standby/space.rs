@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster::standby::Shortage;
 use metrics::Metrics;
 use prometheus::{IntGaugeVec, Opts};
 use rpc::State;
+use standby::Shortage;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 

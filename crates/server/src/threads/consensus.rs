@@ -21,10 +21,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use gotext::std_duration;
+use heal::Loss;
 use metrics::Metrics;
 use parking_lot::Mutex;
 use platform::Clock;
-use replica::heal::Loss;
 use replica::lazy::{self, DeferredCommit};
 use replica::{Effect, Event, LeaseResponse, Promoter, Replica, TermStart};
 use rpc::{Inbox, LeaderAnswer, PEER_REACTOR, ReactorMessage, SharedTask, State, Token};

@@ -8,8 +8,8 @@ use api::service::Rpc;
 use api::wire::Encode;
 use auth::Identity;
 use bytes::Bytes;
-use cluster::standby::Requirement;
 use prost::Message;
+use standby::Requirement;
 
 use super::{Clients, Lease, key_of};
 use crate::check::linearizability::Value;

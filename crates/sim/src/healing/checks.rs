@@ -3,9 +3,9 @@
 use backend::Bucket;
 use bytes::Bytes;
 use cluster::{Member, hex};
+use heal::{Blocker, HashCheckResult, HealFiles, HealRejection, Loss};
 use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
-use replica::heal::{Blocker, HashCheckResult, HealRejection, Loss};
 
 use super::limits::ETCD_MEMBER_LIMITATION;
 use super::{corrupt_alarms, has_corrupt_record};
@@ -231,9 +231,9 @@ impl World {
         self.kill(node);
         match self.rng.chance(500_000) {
             true => self.wipe_disk(node),
-            false => {
-                self.nodes[node].files().record_loss(Loss::Entries, "").expect("the disk works")
-            }
+            false => HealFiles(self.nodes[node].files())
+                .record_loss(Loss::Entries, "")
+                .expect("the disk works"),
         }
         // No start that is still scheduled may come before the removal.
         self.nodes[node].healing.is_removed = true;

@@ -1,6 +1,6 @@
 //! Members with `--join`, which add themselves.
 
-use replica::heal::Join;
+use heal::Join;
 
 use crate::features::Feature;
 use crate::plan::SECOND;

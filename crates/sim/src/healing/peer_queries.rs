@@ -6,8 +6,8 @@ use std::io;
 use std::time::Duration;
 
 use cluster::{Cluster, Member};
+use heal::{self, Answer, HashCheck, PeerHash, PeerReport, PeerResponses};
 use replica::Event;
-use replica::heal::{self, Answer, HashCheck, PeerHash, PeerReport, PeerResponses};
 
 use super::{HealingTask, url};
 use crate::plan::SECOND;

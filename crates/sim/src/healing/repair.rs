@@ -5,8 +5,8 @@ use std::io;
 
 use backend::PageRepairer;
 use bytes::Bytes;
+use heal::{self, HealFiles, History, Step};
 use platform::File;
-use replica::heal::{self, History, Step};
 
 use super::peer_queries::QueryRound;
 use super::{HealingTask, url};
@@ -84,7 +84,7 @@ impl World {
         if let Some((source_peer, database)) = source_peer.zip(database) {
             self.record_snapshot(source_peer, node, &database);
             let database = self.maybe_corrupt_copy(database);
-            let file = self.nodes[node].files().receive_copy(database.len() as u64)?;
+            let file = HealFiles(self.nodes[node].files()).receive_copy(database.len() as u64)?;
             file.write_all_at(&database, 0)?;
             file.sync_all()?;
         }

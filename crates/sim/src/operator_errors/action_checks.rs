@@ -2,8 +2,8 @@
 //! data. These invariants need no control run, and have no exemptions.
 
 use cluster::Cluster;
+use heal::Loss;
 use raft::{ConfChange, ConfChangeType, Message};
-use replica::heal::Loss;
 
 use super::volume;
 use super::writes::{WriteIds, stored_writes_of};

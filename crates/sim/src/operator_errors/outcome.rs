@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use replica::heal::Blocker;
+use heal::Blocker;
 
 use super::safety::SafetyEvidence;
 use super::volume;

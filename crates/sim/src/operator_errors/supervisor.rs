@@ -3,7 +3,7 @@
 
 use cluster::{Cluster, Member};
 use known_bugs::known_bug;
-use replica::heal::Start;
+use replica::boot::Start;
 
 use super::operator::member_at;
 use super::volume;

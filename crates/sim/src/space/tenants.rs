@@ -2,18 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use api::Error;
-use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::key_value::KeyValueRef;
 use api::range::prefix_end;
 use api::service::Rpc;
+use api::{Error, etcdserverpb as pb};
 use bytes::Bytes;
-use cluster::standby::{FilterDecision, Requirement};
 use mvcc::quota::{QueuePosition, QuotaDecision, QuotaReservation, Rules, Sharing, Usage, puts};
 use mvcc::{RangeArgs, Reader};
 use pb::request_op::Request;
 use prost::Message as _;
+use standby::{FilterDecision, Requirement};
 
 use crate::process::Process;
 use crate::rng::Rng;

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use backend::{Bucket, CONSISTENT_INDEX_KEY};
-use cluster::standby::succession::succeeds;
-use cluster::standby::switchover::{Step, View};
-use cluster::standby::takeover::{self, Failover, Plan};
-use cluster::standby::{FailoverRejection, FilterDecision, MemberEntry, Report};
+use cluster::lineage::succeeds;
 use cluster::{Cluster, is_majority};
-use replica::standby::StandbyFiles;
+use standby::switchover::{Step, View};
+use standby::takeover::{self, Failover, Plan};
+use standby::{
+    DetectorLimits, FailoverRejection, FilterDecision, MemberEntry, Report, StandbyFiles,
+};
 
 use super::member::POLL_INTERVAL;
 use super::{AnnouncedEndpoints, Loss, NodeInCluster, node_at, node_of_member};
@@ -93,7 +94,7 @@ impl World {
     pub(super) fn check_member(&mut self, node: usize) {
         let now = self.clock(node);
         let leader_timeout =
-            self.plan.settings.timeouts().failover_detector().silence.as_nanos() as u64;
+            DetectorLimits::new(self.plan.settings.timeouts()).silence.as_nanos() as u64;
         let Some((failover, process)) = self.nodes[node].failover_mut() else { return };
         let is_standby = failover.lag.is_some() && process.applier.cluster().is_local_learner();
         failover.polls_without_message +=

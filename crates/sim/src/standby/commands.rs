@@ -1,15 +1,15 @@
 //! The commands of `etcdctl standby`. Time passes while they run, and the operator confirms every
 //! prompt.
 
-use cluster::standby::lost::{LostWrites, OldMember};
-use cluster::standby::switchover::{self, Switchover, View};
-use cluster::standby::takeover::{Failover, Loss, Step};
-use cluster::standby::{
+use raft::ConfChangeType;
+use replica::Event;
+use standby::lost::{LostWrites, OldMember};
+use standby::switchover::{self, Switchover, View};
+use standby::takeover::{Failover, Loss, Step};
+use standby::{
     ClusterStatus, Concern, FailoverRejection, FilterDecision, Listing, MemberEntry, ProbeResponse,
     Requirement,
 };
-use raft::ConfChangeType;
-use replica::Event;
 
 use super::endpoint::Decision;
 use super::member::{LinearizableRead, READ_TIMEOUT};

@@ -1,9 +1,9 @@
 //! A member's `/standby` HTTP endpoint: its status report, switchover announcements, and its
 //! decision on a failover plan.
 
-use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, Contact, Listing, MemberEntry, Report};
-use replica::standby::StandbyFiles;
+use cluster::Contact;
+use standby::takeover::Plan;
+use standby::{Announcement, Listing, MemberEntry, Report, StandbyFiles};
 
 use super::member::{FAILOVER_TOKEN, LinearizableRead};
 use super::node_of_member;

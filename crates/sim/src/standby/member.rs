@@ -4,14 +4,13 @@ use std::mem;
 use std::time::Duration;
 
 use cluster::Member;
-use cluster::standby::succession::Successor;
-use cluster::standby::takeover::Plan;
-use cluster::standby::{
-    FailoverDetector, FilterDecision, Lag, MembersRequest, MembersResponse, RequestFilter,
-    Requirement,
-};
 use replica::Event;
-use replica::standby::StandbyFiles;
+use standby::succession::Successor;
+use standby::takeover::Plan;
+use standby::{
+    DetectorLimits, FailoverDetector, FilterDecision, Lag, MembersRequest, MembersResponse,
+    RequestFilter, Requirement, StandbyFiles,
+};
 
 use super::endpoint::Decision;
 use super::node_at;
@@ -95,7 +94,7 @@ impl World {
     /// Sets up failover detection and lag tracking for a process that has just started.
     pub(crate) fn init_failover_state(&mut self, node: usize) {
         let now = self.clock(node);
-        let limits = self.plan.settings.timeouts().failover_detector();
+        let limits = DetectorLimits::new(self.plan.settings.timeouts());
         let host = &mut self.nodes[node];
         let files = StandbyFiles(host.files());
         let Some(process) = &mut host.process else { return };

@@ -5,9 +5,9 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::standby::FailoverRejection;
 use cluster::{Member, hex, member_id};
 use raft::ConfChangeType;
+use standby::FailoverRejection;
 
 use super::scenarios::ScenarioRun;
 use super::{Loss, NodeInCluster};

@@ -1,13 +1,11 @@
 //! How the flags and the data directory of a node affect the startup and exit of its process.
 
-use replica::boot::accepts_learners;
-use replica::heal::Start;
-use replica::standby::StandbyFiles;
+use replica::boot::{Start, accepts_learners};
+use standby::StandbyFiles;
 
 use super::{Loss, NodeInCluster};
 use crate::healing::url;
 use crate::operator_errors::member_at;
-
 use crate::process::{Exit, Process};
 use crate::world::World;
 

@@ -3,7 +3,7 @@
 use apply::LearnerSpace;
 use platform::Survival;
 use replica::boot;
-use replica::heal::Start;
+use replica::boot::Start;
 
 use super::node::ApplyDelay;
 use super::{Action, Timer, World};

@@ -2,11 +2,11 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use cluster::standby::takeover::{Failover, FollowUp, Plan, Step};
-use cluster::standby::{ClusterStatus, FailoverRejection};
 use cobra::Command;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use standby::takeover::{Failover, FollowUp, Plan, Step};
+use standby::{ClusterStatus, FailoverRejection};
 
 use super::site::{Site, SiteResponses};
 use super::{

@@ -4,10 +4,10 @@
 use api::mvccpb::KeyValue;
 use client::mirror::Syncer;
 use client::{Client, EventType};
-use cluster::standby::lost::{LostWrites, OldMember};
-use cluster::standby::takeover::Plan;
 use cobra::Command;
 use gotext::quote;
+use standby::lost::{LostWrites, OldMember};
+use standby::takeover::Plan;
 use tokio::time::timeout;
 
 use super::failure;

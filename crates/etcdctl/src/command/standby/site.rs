@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::Member;
 use client::{Client, Error};
-use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, ClusterStatus, FailoverRejection, ProbeResponse, ReportPage};
 use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use standby::takeover::Plan;
+use standby::{Announcement, ClusterStatus, FailoverRejection, ProbeResponse, ReportPage};
 
 use super::{add_sentence, print_line};
 use crate::access::{Credentials, SecurityConfig};

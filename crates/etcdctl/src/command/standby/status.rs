@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use cluster::standby::{Concern, Report, ReportPage, Shortage};
 use cobra::Command;
+use standby::{Concern, Report, ReportPage, Shortage};
 
 use super::site::Site;
 use super::{

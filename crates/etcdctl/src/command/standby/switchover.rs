@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use api::etcdserverpb::Member;
 use client::Client;
-use cluster::standby::switchover::{Step, Switchover, View};
-use cluster::standby::{FailoverRejection, Listing, MemberEntry};
 use cobra::{Command, Flag};
 use futures_util::future::join_all;
+use standby::switchover::{Step, Switchover, View};
+use standby::{FailoverRejection, Listing, MemberEntry};
 
 use super::site::{Site, SiteResponses};
 use super::{

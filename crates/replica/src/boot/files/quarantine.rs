@@ -8,16 +8,17 @@ use platform::Disk;
 use super::{Files, JOURNAL};
 
 /// A directory with data, and its quarantine directory.
-pub(crate) struct DataDir {
+#[derive(Debug)]
+pub struct DataDir {
     path: PathBuf,
     /// The quarantine directory, on the same file system.
-    pub(crate) quarantine_dir: PathBuf,
+    pub quarantine_dir: PathBuf,
 }
 
 impl<D: Disk> Files<D> {
     /// Moves the WAL, the database and the snapshots into a directory with this name. Their own
     /// directories stay, because they may be mount points.
-    pub(crate) fn move_data(&self, quarantine_name: &str) -> io::Result<()> {
+    pub fn move_data(&self, quarantine_name: &str) -> io::Result<()> {
         for DataDir { path: dir, quarantine_dir } in self.data_dirs(quarantine_name) {
             let names = self.data_file_names(&dir)?;
             if names.is_empty() {
@@ -34,7 +35,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Like [`Files::move_data`], with the journal.
-    pub(crate) fn quarantine_all(&self, name: &str) -> io::Result<()> {
+    pub fn quarantine_all(&self, name: &str) -> io::Result<()> {
         self.move_data(name)?;
         let quarantine_dir = self.member_dir.join(name);
         if self.disk.exists(&self.journal_path())? {
@@ -50,7 +51,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Deletes the WAL, the database and the snapshots.
-    pub(crate) fn discard_data(&self) -> io::Result<()> {
+    pub fn discard_data(&self) -> io::Result<()> {
         for dir in [self.wal_dir.clone(), self.snap_dir()] {
             for name in self.data_file_names(&dir)? {
                 self.disk.remove(&dir.join(&name))?;
@@ -70,7 +71,7 @@ impl<D: Disk> Files<D> {
         Ok(names)
     }
 
-    pub(crate) fn data_dirs(&self, quarantine_name: &str) -> [DataDir; 2] {
+    pub fn data_dirs(&self, quarantine_name: &str) -> [DataDir; 2] {
         [self.wal_data_dir(quarantine_name), self.snap_data_dir(quarantine_name)]
     }
 
@@ -84,7 +85,7 @@ impl<D: Disk> Files<D> {
         DataDir { path: self.wal_dir.clone(), quarantine_dir }
     }
 
-    pub(crate) fn snap_data_dir(&self, quarantine_name: &str) -> DataDir {
+    pub fn snap_data_dir(&self, quarantine_name: &str) -> DataDir {
         DataDir {
             path: self.snap_dir(),
             quarantine_dir: self.member_dir.join(quarantine_name).join("snap"),

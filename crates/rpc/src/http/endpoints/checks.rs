@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb::AlarmType;
-use cluster::standby::Requirement;
 use http::StatusCode;
 use mvcc::RangeArgs;
+use standby::Requirement;
 
 use super::{HttpResponse, Shared, TEXT, error, nosniff, query_values};
 use crate::Redundancy;

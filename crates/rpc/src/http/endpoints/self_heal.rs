@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::hex;
+use heal::{HashCheckResult, Repairs};
 use http::Request;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use replica::heal::{HashCheckResult, Repairs};
 use serde::Serialize;
 
 use super::{HttpResponse, RequestBody, Shared, admin};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use api::{Code, Error, Status};
 use auth::Identity;
-use cluster::standby::takeover::Plan;
-use cluster::standby::{Announcement, ReportPage};
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, StatusCode};
 use serde::Deserialize;
+use standby::takeover::Plan;
+use standby::{Announcement, ReportPage};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use zeroize::Zeroizing;

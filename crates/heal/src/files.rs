@@ -1,0 +1,155 @@
+//! The files of self-healing: the journal, and quarantined data.
+
+use std::io;
+use std::path::PathBuf;
+
+use platform::{Disk, File, Open};
+use replica::FILE_MODE;
+use replica::boot::Files;
+
+use crate::History;
+use crate::journal::{Journal, Stage};
+use crate::local_data::{add_missing_checksum, last_applied};
+
+/// The name of the quarantine directory.
+const QUARANTINE_DIR: &str = "damaged";
+
+/// Why a member stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// Its files are corrupted.
+    Corruption,
+    /// The leader refers to entries that its WAL does not have, or its WAL is of another history.
+    Entries,
+    /// The cluster has replaced it by a successor, whose data is no longer there.
+    Membership,
+}
+
+impl Loss {
+    pub(crate) fn record(self, reason: &str, journal: &mut Journal) {
+        journal.stage = match self {
+            Self::Corruption => Stage::Corrupted,
+            Self::Entries => Stage::Lost,
+            Self::Membership => Stage::Removed,
+        };
+        reason.clone_into(&mut journal.meta.reason);
+        journal.meta.removed_in = None;
+    }
+}
+
+/// The files of a member with self-healing.
+#[derive(Clone, Debug)]
+pub struct HealFiles<D>(pub Files<D>);
+
+impl<D: Disk> HealFiles<D> {
+    /// Records a loss, so that the next start tries to repair or replace the member.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn record_loss(&self, loss: Loss, reason: &str) -> io::Result<()> {
+        let mut journal = self.load()?;
+        // A start that fails on corrupted data is not tried again.
+        let has_failed_to_resume = journal.stage == Stage::Resuming && loss == Loss::Corruption;
+        if !has_failed_to_resume {
+            loss.record(reason, &mut journal);
+        }
+        self.save(&journal)
+    }
+
+    /// The terms that the member has applied in earlier runs.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn history(&self) -> io::Result<History> {
+        let mut history = self.load()?.meta.history;
+        let file = bolt::open_read_only(&self.0.disk, &self.0.database_path()).ok();
+        let applied = file.and_then(|file| last_applied(&backend::Reader::of_file(file)));
+        add_missing_checksum(&mut history, &self.0, applied);
+        Ok(history)
+    }
+
+    /// Reads the journal. One that cannot be decoded shows only that the member has run.
+    pub(crate) fn load(&self) -> io::Result<Journal> {
+        let Some(bytes) = self.0.read(&self.0.journal_path())? else {
+            return Ok(Journal::default());
+        };
+        Ok(Journal::decode(&bytes)
+            .unwrap_or(Journal { stage: Stage::Healthy, ..Journal::default() }))
+    }
+
+    /// Makes the stored journal stop claiming a known origin. This overwrites one byte, so it is
+    /// atomic.
+    ///
+    /// It needs free space only on a copy-on-write file system, such as Btrfs or ZFS. If it fails,
+    /// the member must not keep running: its WAL may still have space for entries of another
+    /// history, and the stale flag would then let a later start discard its data.
+    pub(crate) fn revoke_known_origin(&self) -> io::Result<()> {
+        let bytes = self.0.read(&self.0.journal_path())?.unwrap_or_default();
+        let Some(offset) = Journal::find_known_origin(&bytes) else { return Ok(()) };
+        let file = self.0.disk.open(&self.0.journal_path(), Open::ReadWrite)?;
+        file.write_all_at(b"_", offset as u64)?;
+        file.sync_data()
+    }
+
+    /// Replaces the journal atomically and durably.
+    pub(crate) fn save(&self, journal: &Journal) -> io::Result<()> {
+        self.0.make_dir(&self.0.member_dir)?;
+        self.0.replace(&self.0.journal_path(), journal.encode().as_bytes())
+    }
+
+    /// Whether the database was deleted. A running member would go on writing to an unlinked file.
+    pub(crate) fn is_database_gone(&self) -> bool {
+        self.0.disk.exists(&self.0.database_path()).is_ok_and(|exists| !exists)
+    }
+
+    /// Where another member's database is received. Startup removes a file of this name.
+    pub(crate) fn copy_path(&self) -> PathBuf {
+        self.0.snap_dir().join("db.tmp.copy")
+    }
+
+    /// Creates the file for a database of `bytes` that [`Step::Copy`](crate::Step::Copy) has
+    /// requested.
+    ///
+    /// # Errors
+    /// If the disk fails or is full.
+    pub fn receive_copy(&self, bytes: u64) -> io::Result<D::File> {
+        self.0.make_dir(&self.0.snap_dir())?;
+        let file = self.0.disk.open(&self.copy_path(), Open::Truncate(FILE_MODE))?;
+        let snapshotter = wal::snap::Snapshotter::new(self.0.disk.clone(), &self.0.snap_dir());
+        snapshotter.check_room(bytes).map_err(io::Error::other)?;
+        Ok(file)
+    }
+
+    pub(crate) fn discard_copy(&self) -> io::Result<()> {
+        match self.0.disk.exists(&self.copy_path())? {
+            true => self.0.disk.remove(&self.copy_path()),
+            false => Ok(()),
+        }
+    }
+
+    /// Quarantines only the database, replacing anything quarantined before.
+    pub(crate) fn quarantine_database(&self) -> io::Result<()> {
+        if !self.0.disk.exists(&self.0.database_path())? {
+            return Ok(());
+        }
+        self.discard_quarantine()?;
+        let quarantine_dir = self.0.snap_data_dir(QUARANTINE_DIR).quarantine_dir;
+        self.0.make_dir(&quarantine_dir)?;
+        self.0.disk.rename(&self.0.database_path(), &quarantine_dir.join("db"))?;
+        self.0.disk.sync_dir_if_possible(&quarantine_dir)
+    }
+
+    /// Deletes what an earlier replacement has quarantined, so that there is never more than one
+    /// copy.
+    pub(crate) fn discard_quarantine(&self) -> io::Result<()> {
+        self.0
+            .data_dirs(QUARANTINE_DIR)
+            .iter()
+            .try_for_each(|dir| self.0.disk.remove_dir_all(&dir.quarantine_dir))
+    }
+
+    /// Quarantines the WAL, the database and the snapshots.
+    pub(crate) fn quarantine_data(&self) -> io::Result<()> {
+        self.0.move_data(QUARANTINE_DIR)
+    }
+}

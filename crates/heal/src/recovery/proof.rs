@@ -1,0 +1,191 @@
+//! Compares a stopped member's data with that of its peers. A replacement requires proof that they
+//! have all of it.
+
+use std::io;
+
+use cluster::{Cluster, Member};
+use platform::Disk;
+
+use super::{CurrentPeer, Round, Start, StartupRecovery, Step};
+use crate::journal::Stage;
+use crate::peer_report::{LocalState, Relation};
+use crate::{Blocker, PeerHash, PeerResponses};
+
+impl<D: Disk> StartupRecovery<D> {
+    /// Replaces the compaction hash of this member's data by its ordinary hash in all responses.
+    /// Both stand for the same data.
+    pub(super) fn normalize_hashes(&self, round: &mut Round) {
+        let Some(local_data) = self.local_data.as_ref().or(self.unverified_copy.as_ref()) else {
+            return;
+        };
+        let (Some(local_hash), Some(compacted)) = (local_data.hash, local_data.compaction_hash)
+        else {
+            return;
+        };
+        for response in round.peer_responses.values_mut().flat_map(|peer| &mut peer.hashes) {
+            if *response == Some(PeerHash::Known(compacted)) {
+                *response = Some(PeerHash::Known(local_hash));
+            }
+        }
+    }
+
+    /// Sets `is_data_proven_replicated` if the others have all of this member's data. Returns a
+    /// step if they have a different history, or if a member that was isolated for that reason may
+    /// run again.
+    pub(super) fn compare_histories(
+        &mut self,
+        round: &Round,
+        current_peer: Option<&CurrentPeer<'_>>,
+    ) -> io::Result<Option<Step>> {
+        let relation = |url: &str| self.relation(round.peer_responses.get(url)?);
+        let is_ahead = self.is_ahead(round);
+        if self.is_data_proven_replicated {
+            let is_last_copy = self.unverified_copy.is_some() && is_ahead;
+            return Ok(if is_last_copy { Some(Step::Wait(Blocker::OtherHistory)) } else { None });
+        }
+        let has_all_local_data = |_: &Member, url: &str| relation(url) == Some(Relation::Contains);
+        let is_data_proven_replicated = current_peer
+            .is_some_and(|peer| self.has_quorum(peer.cluster, round, has_all_local_data));
+        let same_cluster_responses =
+            || round.answers.iter().filter(|(_, response)| self.member_list(response).is_some());
+        let has_diverged_peer = !is_data_proven_replicated
+            && same_cluster_responses().any(|(url, _)| relation(url) == Some(Relation::Differs));
+        let have_all_responded =
+            same_cluster_responses().all(|(url, _)| round.peer_responses.contains_key(url));
+        // A cluster that has overtaken this member and compacted no longer shows the difference,
+        // and would overwrite its data.
+        let is_unrelated =
+            current_peer.is_some_and(|peer| !self.shares_a_term_with_quorum(peer.cluster, round));
+        self.was_ahead = !is_data_proven_replicated && (is_ahead || self.was_ahead);
+        if is_ahead && self.journal.meta.has_known_origin {
+            // The others may overtake this member, and it would then look merely corrupted.
+            self.journal.meta.has_known_origin = false;
+            self.files.save(&self.journal)?;
+        }
+        if self.journal.stage == Stage::Isolated
+            && current_peer.is_none()
+            && let Some((id, list)) = self.find_newer_peer(round)
+        {
+            if !self.is_next_to_rejoin(round) {
+                return Ok(Some(Step::Wait(Blocker::Overtaken)));
+            }
+            self.prepare_quarantine()?;
+            self.journal.advance(Stage::DiscardingBackup { id }, list);
+            self.files.save(&self.journal)?;
+            return self.discard_backup(id).map(Some);
+        }
+        let is_isolated = self.must_stay_isolated(round);
+        let may_rejoin = have_all_responded && !is_isolated && !is_unrelated;
+        match self.journal.stage {
+            // The others have come to the same data by another history. The member loses nothing,
+            // but its log is of no use.
+            Stage::Isolated if is_data_proven_replicated && is_isolated => {
+                self.set_stage(Stage::Lost)?;
+                self.is_data_proven_replicated = true;
+            }
+            Stage::Isolated if is_data_proven_replicated || may_rejoin => {
+                self.set_stage(Stage::Healthy)?;
+                return Ok(Some(Step::Start(Start::Ordinary)));
+            }
+            Stage::Isolated => return Ok(Some(Step::Wait(Blocker::OtherHistory))),
+            // The entries or the removal that have stopped this member are not of its history.
+            Stage::Lost | Stage::Removed if has_diverged_peer => self.set_stage(Stage::Isolated)?,
+            _ => self.is_data_proven_replicated = is_data_proven_replicated,
+        }
+        Ok(if has_diverged_peer { Some(Step::Wait(Blocker::OtherHistory)) } else { None })
+    }
+
+    fn shares_a_term_with_quorum(&self, cluster: &Cluster, round: &Round) -> bool {
+        self.has_quorum(cluster, round, |_, url| {
+            let remote = round.peer_responses.get(url).and_then(|peer| peer.peer_report.as_ref());
+            let (Some(remote), Some(local)) = (remote, &self.local_data) else { return false };
+            remote.history.shares_a_term_with(&local.history)
+        })
+    }
+
+    /// Whether the member must not run beside those of another history: they are a majority, or one
+    /// of them would let Raft mix the two.
+    fn must_stay_isolated(&self, round: &Round) -> bool {
+        let Some(local_data) = &self.local_data else { return false };
+        let diverged_peer = |url: &String| {
+            round.peer_responses.get(url).filter(|peer| {
+                peer.conflicts_with(&local_data.history)
+                    || self.relation(peer) == Some(Relation::Differs)
+            })
+        };
+        round.answers.iter().any(|(url, response)| {
+            let (Some(list), Some(peer)) = (self.member_list(response), diverged_peer(url)) else {
+                return false;
+            };
+            let is_diverged =
+                |member: &&Member| member.peer_urls.iter().any(|url| diverged_peer(url).is_some());
+            !peer.repairs() || list.is_quorum(list.voters().filter(is_diverged).count())
+        })
+    }
+
+    /// The member's ID, and the member list of a running peer whose data includes this member's
+    /// restored backup and later writes. `None` if there is no such peer, or if another one runs on
+    /// any backup.
+    fn find_newer_peer<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
+        let local_data = self.local_data.as_ref().filter(|data| data.is_restored())?;
+        let ids = local_data.wal.as_ref()?.ids;
+        if !round.peer_responses.values().all(|peer| peer.conflicts_with(&local_data.history)) {
+            return None;
+        }
+        // Without data, the member would follow whichever history elects a leader first.
+        let histories =
+            || round.peer_responses.values().filter_map(|peer| peer.peer_report.as_ref());
+        let have_several_histories = histories()
+            .any(|one| histories().any(|other| other.history.conflicts_with(&one.history)));
+        if have_several_histories {
+            return None;
+        }
+        let mut sources =
+            round.peer_responses.iter().filter(|(_, peer)| peer.has_hash(local_data.hash));
+        sources.find_map(|(url, _)| {
+            let list = self.member_list(round.answers.get(url)?)?;
+            let is_listed = list.member(ids.node_id).is_some_and(|member| self.is_local(member));
+            if is_listed && list.id() == ids.cluster_id { Some((ids.node_id, list)) } else { None }
+        })
+    }
+
+    /// Quarantines the restored backup, and starts without data. The restore has already discarded
+    /// the member's WAL.
+    pub(super) fn discard_backup(&mut self, id: u64) -> io::Result<Step> {
+        self.files.quarantine_data()?;
+        let cluster = Cluster::from_members(self.journal.cluster_id, self.journal.members.clone());
+        self.take_data_from(&cluster, id, None)
+    }
+
+    /// Whether a quorum of the others lacks changes that this member holds.
+    pub(super) fn is_ahead(&self, round: &Round) -> bool {
+        let lacks_local_changes = |_: &Member, url: &str| {
+            round.peer_responses.get(url).and_then(|peer| self.relation(peer))
+                == Some(Relation::Differs)
+        };
+        self.current_peer(round)
+            .is_some_and(|peer| self.has_quorum(peer.cluster, round, lacks_local_changes))
+    }
+
+    fn relation(&self, peer: &PeerResponses) -> Option<Relation> {
+        let local_data = self.local_data.as_ref().or(self.unverified_copy.as_ref())?;
+        // A restored backup stays, because the operator may be about to restore the others.
+        let has_same_data = peer.has_hash(local_data.hash) && !local_data.has_unapplied;
+        if has_same_data && !local_data.is_restored() {
+            return Some(Relation::Contains);
+        }
+        let is_rewritten = local_data.history.rewrites() > 0;
+        let mut local_state = LocalState {
+            index: local_data.history.last_index(),
+            history: &local_data.history,
+            hash: local_data.hash,
+            has_known_origin: self.journal.meta.has_known_origin && !is_rewritten,
+            default_relation: Relation::Contains,
+        };
+        let is_corrupted = matches!(self.journal.stage, Stage::Corrupted | Stage::Replacing { .. });
+        if !is_corrupted && local_state.is_contradicted_by(peer) {
+            local_state.default_relation = Relation::Differs;
+        }
+        Some(local_state.relation(peer))
+    }
+}

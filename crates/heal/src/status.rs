@@ -1,0 +1,59 @@
+//! What operators can see of a member's self-healing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::HashCheckResult;
+
+/// The state of a member's self-healing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// Whether the member only reports what it would do.
+    pub is_dry_run: bool,
+    /// The last hash check of this process.
+    pub last_audit: Option<LastHashCheck>,
+    /// The number of hash checks of this process, by result.
+    pub audits: BTreeMap<HashCheckResult, u64>,
+    /// What is wrong and what the operator should do, if the member cannot recover by itself.
+    pub alarm: Option<String>,
+    /// The number of replacements that this data directory has seen.
+    pub replacements: u64,
+    /// The last of them.
+    pub last_replacement: Option<Replacement>,
+}
+
+/// The result of a hash check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastHashCheck {
+    /// When it ended, as the time since the Unix epoch.
+    pub time: Duration,
+    /// The revision that was compared.
+    pub revision: i64,
+    /// What it has found.
+    pub verdict: HashCheckResult,
+}
+
+/// The repairs that a data directory has seen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Repairs {
+    /// The pages that were repaired.
+    pub pages: u64,
+    /// The databases that were copied from another member.
+    pub databases: u64,
+}
+
+/// The replacement of a member by its successor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    /// The ID of the member that was removed.
+    pub old_id: u64,
+    /// The ID of the successor.
+    pub new_id: u64,
+    /// The loss that has caused it.
+    pub reason: String,
+    /// When the successor's data was verified, as the time since the Unix epoch; `None` until then.
+    pub verified_at: Option<Duration>,
+}

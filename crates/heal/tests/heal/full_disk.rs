@@ -1,0 +1,99 @@
+//! A member whose journal cannot be written keeps running, and relies on nothing that the journal
+//! lacks.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use heal::{History, MemberState};
+use platform::{Disk, File, MemDisk, Open, Operation};
+use replica::boot::Files;
+
+use crate::{RunningMember, cluster, stopped_files};
+
+const AGREEING: [(bool, u32); 2] = [(true, 5); 2];
+const DIFFERING: [(bool, u32); 2] = [(true, 6); 2];
+
+fn fill(files: &Files<MemDisk>) {
+    files.disk.set_capacity(Some(files.disk.used()));
+}
+
+fn poll_later(running: &mut RunningMember) {
+    let uptime = Duration::from_secs(10);
+    running
+        .with_facts(|monitor, facts| monitor.poll(MemberState { uptime, ..facts }))
+        .expect("a poll");
+}
+
+/// Whether a new process takes the origin of the data as known.
+fn has_known_origin(files: &Files<MemDisk>) -> bool {
+    let files = Files { disk: files.disk.crashed(), ..files.clone() };
+    !RunningMember::new(files).monitor.must_hear_all()
+}
+
+#[test]
+fn a_failed_write_of_the_journal_is_retried() {
+    for operation in [Operation::Name, Operation::Write, Operation::Sync] {
+        for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
+            let files = stopped_files(None);
+            let mut running = RunningMember::new(files.clone());
+            files.disk.set_failing(Some((operation, kind)));
+            running.poll();
+            running.hash_check(2, AGREEING);
+            assert!(running.monitor.journal_error().is_some());
+            assert!(running.monitor.may_serve(&cluster()));
+
+            files.disk.set_failing(None);
+            poll_later(&mut running);
+            assert!(running.monitor.journal_error().is_none());
+            assert!(has_known_origin(&files));
+        }
+    }
+}
+
+#[test]
+fn a_successor_serves_only_when_its_verification_is_stored() {
+    let files = stopped_files(None);
+    let journal = files.disk.open(&files.journal_path(), Open::Create(0o600)).expect("a file");
+    journal.write_all_at(b"verifying 1\ncluster 7 attempts 1\n[]\n", 0).expect("a journal");
+    let mut running = RunningMember::new(files.clone());
+    fill(&files);
+    running.hash_check(2, AGREEING);
+    assert!(!running.monitor.may_serve(&cluster()));
+    files.disk.set_capacity(None);
+    poll_later(&mut running);
+    assert!(running.monitor.may_serve(&cluster()));
+}
+
+#[test]
+fn a_corrupted_member_stops_only_when_it_can_record_why() {
+    let files = stopped_files(None);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(2, AGREEING);
+    fill(&files);
+    assert!((0..3).all(|_| !running.hash_check(2, DIFFERING)));
+    assert!(running.monitor.status().alarm.expect("an alarm").contains("cannot write its journal"));
+    files.disk.set_capacity(None);
+    assert!(running.hash_check(2, DIFFERING));
+}
+
+#[test]
+fn a_known_origin_is_revoked_on_a_full_disk_or_the_member_stops() {
+    let files = stopped_files(None);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(2, AGREEING);
+    let mut rewritten = History::default();
+    rewritten.start_at(raft::EntryId { term: 2, index: 20 }, 9);
+    rewritten.start_at(raft::EntryId { term: 3, index: 10 }, 9);
+    let mut poll = || {
+        running
+            .with_facts(|monitor, facts| monitor.poll(MemberState { history: &rewritten, ..facts }))
+    };
+
+    fill(&files);
+    files.disk.set_failing(Some((Operation::Write, ErrorKind::StorageFull)));
+    assert!(poll().is_err());
+    assert!(has_known_origin(&files));
+    files.disk.set_failing(None);
+    poll().expect("a poll");
+    assert!(!has_known_origin(&files));
+}
