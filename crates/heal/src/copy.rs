@@ -15,7 +15,7 @@ use raft::{EntryId, HardState, Snapshot, SnapshotMetadata};
 use replica::boot::check_all_pages;
 use replica::{LogStep, LogWriter};
 use wal::Wal;
-use wal::snap::{Snapshotter, db_name};
+use wal::snap::db_name;
 
 use crate::HealFiles;
 use crate::local_data::{IntactWal, last_applied};
@@ -97,7 +97,7 @@ impl DatabaseCopy {
             vote: if term > stored_hard_state.term { raft::NONE } else { stored_hard_state.vote },
             commit: stored_hard_state.commit.max(index),
         };
-        let snapshotter = Snapshotter::new(files.0.disk.clone(), &files.0.snap_dir());
+        let snapshotter = files.0.snapshotter();
         let mut writer = LogWriter { log: wal, snapshotter };
         writer.perform(LogStep::RecordSnapshot(&snapshot))?;
         writer.perform(LogStep::Save { hard_state, entries: &[], must_sync: true })?;

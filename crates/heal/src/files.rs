@@ -5,14 +5,11 @@ use std::path::PathBuf;
 
 use platform::{Disk, File, Open};
 use replica::FILE_MODE;
-use replica::boot::Files;
+use replica::data_dir::{CORRUPTED_QUARANTINE, DataDir, StateFile};
 
 use crate::History;
 use crate::journal::{Journal, Stage};
 use crate::local_data::{add_missing_checksum, last_applied};
-
-/// The name of the quarantine directory.
-const QUARANTINE_DIR: &str = "damaged";
 
 /// Why a member stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +36,7 @@ impl Loss {
 
 /// The files of a member with self-healing.
 #[derive(Clone, Debug)]
-pub struct HealFiles<D>(pub Files<D>);
+pub struct HealFiles<D>(pub DataDir<D>);
 
 impl<D: Disk> HealFiles<D> {
     /// Records a loss, so that the next start tries to repair or replace the member.
@@ -70,7 +67,7 @@ impl<D: Disk> HealFiles<D> {
 
     /// Reads the journal. One that cannot be decoded shows only that the member has run.
     pub(crate) fn load(&self) -> io::Result<Journal> {
-        let Some(bytes) = self.0.read(&self.0.journal_path())? else {
+        let Some(bytes) = self.0.read(StateFile::Journal)? else {
             return Ok(Journal::default());
         };
         Ok(Journal::decode(&bytes)
@@ -84,17 +81,17 @@ impl<D: Disk> HealFiles<D> {
     /// the member must not keep running: its WAL may still have space for entries of another
     /// history, and the stale flag would then let a later start discard its data.
     pub(crate) fn revoke_known_origin(&self) -> io::Result<()> {
-        let bytes = self.0.read(&self.0.journal_path())?.unwrap_or_default();
+        let bytes = self.0.read(StateFile::Journal)?.unwrap_or_default();
         let Some(offset) = Journal::find_known_origin(&bytes) else { return Ok(()) };
-        let file = self.0.disk.open(&self.0.journal_path(), Open::ReadWrite)?;
+        let file = self.0.disk.open(&self.0.state_path(StateFile::Journal), Open::ReadWrite)?;
         file.write_all_at(b"_", offset as u64)?;
         file.sync_data()
     }
 
     /// Replaces the journal atomically and durably.
     pub(crate) fn save(&self, journal: &Journal) -> io::Result<()> {
-        self.0.make_dir(&self.0.member_dir)?;
-        self.0.replace(&self.0.journal_path(), journal.encode().as_bytes())
+        self.0.make_dir(&self.0.member_dir())?;
+        self.0.replace(StateFile::Journal, journal.encode().as_bytes())
     }
 
     /// Whether the database was deleted. A running member would go on writing to an unlinked file.
@@ -115,8 +112,7 @@ impl<D: Disk> HealFiles<D> {
     pub fn receive_copy(&self, bytes: u64) -> io::Result<D::File> {
         self.0.make_dir(&self.0.snap_dir())?;
         let file = self.0.disk.open(&self.copy_path(), Open::Truncate(FILE_MODE))?;
-        let snapshotter = wal::snap::Snapshotter::new(self.0.disk.clone(), &self.0.snap_dir());
-        snapshotter.check_room(bytes).map_err(io::Error::other)?;
+        self.0.snapshotter().check_room(bytes).map_err(io::Error::other)?;
         Ok(file)
     }
 
@@ -133,23 +129,21 @@ impl<D: Disk> HealFiles<D> {
             return Ok(());
         }
         self.discard_quarantine()?;
-        let quarantine_dir = self.0.snap_data_dir(QUARANTINE_DIR).quarantine_dir;
-        self.0.make_dir(&quarantine_dir)?;
-        self.0.disk.rename(&self.0.database_path(), &quarantine_dir.join("db"))?;
-        self.0.disk.sync_dir_if_possible(&quarantine_dir)
+        let quarantined = self.0.quarantined_database_path(CORRUPTED_QUARANTINE);
+        let quarantine_dir = quarantined.parent().expect("it is in a directory");
+        self.0.make_dir(quarantine_dir)?;
+        self.0.disk.rename(&self.0.database_path(), &quarantined)?;
+        self.0.disk.sync_dir_if_possible(quarantine_dir)
     }
 
     /// Deletes what an earlier replacement has quarantined, so that there is never more than one
     /// copy.
     pub(crate) fn discard_quarantine(&self) -> io::Result<()> {
-        self.0
-            .data_dirs(QUARANTINE_DIR)
-            .iter()
-            .try_for_each(|dir| self.0.disk.remove_dir_all(&dir.quarantine_dir))
+        self.0.discard_quarantine(CORRUPTED_QUARANTINE)
     }
 
     /// Quarantines the WAL, the database and the snapshots.
     pub(crate) fn quarantine_data(&self) -> io::Result<()> {
-        self.0.move_data(QUARANTINE_DIR)
+        self.0.move_data(CORRUPTED_QUARANTINE)
     }
 }

@@ -6,7 +6,8 @@ use backend::ConsistentIndex;
 use mvcc::KvHash;
 use platform::Disk;
 use raft::EntryId;
-use replica::boot::{Files, check_all_pages};
+use replica::boot::check_all_pages;
+use replica::data_dir::DataDir;
 
 use crate::History;
 
@@ -43,7 +44,7 @@ pub(crate) struct IntactWal {
 
 impl LocalData {
     /// Returns `None` if there is neither a WAL nor a database that has applied an entry.
-    pub(crate) fn read<D: Disk>(files: &Files<D>, history: &History) -> io::Result<Option<Self>> {
+    pub(crate) fn read<D: Disk>(files: &DataDir<D>, history: &History) -> io::Result<Option<Self>> {
         let mut local_data = Self { history: history.clone(), revision: 1, ..Self::default() };
         let database = bolt::open_read_only(&files.disk, &files.database_path());
         let is_locked = matches!(database, Err(bolt::Error::Locked(_)));
@@ -57,7 +58,7 @@ impl LocalData {
             reader.as_ref().and_then(last_applied),
         );
         let applied = reader.and_then(|reader| local_data.read_database(&reader));
-        if files.has_wal()? {
+        if files.has_wal().map_err(io::Error::other)? {
             local_data.read_wal(files, applied);
             local_data.wal = local_data.intact_wal(files);
         } else if applied.is_none_or(|applied| applied.index == 0) && local_data.revision == 1 {
@@ -71,7 +72,7 @@ impl LocalData {
         self.history.is_restored() && self.wal.as_ref().is_none_or(|wal| wal.last_term <= 1)
     }
 
-    fn intact_wal<D: Disk>(&self, files: &Files<D>) -> Option<IntactWal> {
+    fn intact_wal<D: Disk>(&self, files: &DataDir<D>) -> Option<IntactWal> {
         let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).ok()?.pop()?;
         let replay = wal::open_for_read(&files.disk, &files.wal_dir, &snapshot).ok()?;
         let start = EntryId { term: snapshot.term, index: snapshot.index };
@@ -104,7 +105,7 @@ impl LocalData {
     }
 
     /// Adds the committed entries after the database's, or else after the last snapshot.
-    fn read_wal<D: Disk>(&mut self, files: &Files<D>, applied: Option<EntryId>) {
+    fn read_wal<D: Disk>(&mut self, files: &DataDir<D>, applied: Option<EntryId>) {
         let snapshots = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default();
         let applied = applied.unwrap_or_default();
         let snapshot = snapshots.last().filter(|snapshot| snapshot.index > applied.index);
@@ -121,7 +122,7 @@ impl LocalData {
 /// That can happen because the journal is written later than the database.
 pub(crate) fn add_missing_checksum<D: Disk>(
     history: &mut History,
-    files: &Files<D>,
+    files: &DataDir<D>,
     applied: Option<EntryId>,
 ) {
     let last_recorded = EntryId { index: history.last_index(), term: history.last_term() };
@@ -143,7 +144,7 @@ struct WalSummary {
 /// it may be acknowledged.
 fn record_wal_entries<D: Disk>(
     history: &mut History,
-    files: &Files<D>,
+    files: &DataDir<D>,
     after: EntryId,
 ) -> WalSummary {
     history.jump_to(after);
@@ -175,11 +176,9 @@ mod tests {
 
     use super::*;
 
-    fn empty_wal() -> (Files<MemDisk>, wal::Wal<MemDisk>) {
-        let member_dir = "/member".into();
-        let wal_dir = "/member/wal".into();
-        let files = Files { disk: MemDisk::new(), member_dir, wal_dir };
-        files.disk.create_dir_all(&files.member_dir, 0o700).expect("a folder");
+    fn empty_wal() -> (DataDir<MemDisk>, wal::Wal<MemDisk>) {
+        let files = DataDir::new(MemDisk::new(), "/".as_ref(), None);
+        files.disk.create_dir_all(&files.member_dir(), 0o700).expect("a folder");
         let options = wal::Options { segment_bytes: 4096, ..wal::Options::default() };
         let ids = wal::Metadata { node_id: 1, cluster_id: 7 };
         let replay =

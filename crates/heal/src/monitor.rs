@@ -12,7 +12,8 @@ use known_bugs::known_bug;
 use mvcc::KvHash;
 use platform::Disk;
 use raft::Message;
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::DataDir;
 use replica::{ConfProposal, Event, MemberType};
 use shell::MemberWords;
 
@@ -166,7 +167,7 @@ impl<D: Disk> Monitor<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn new(files: Files<D>, options: MonitorOptions, start: &Start) -> io::Result<Self> {
+    pub fn new(files: DataDir<D>, options: MonitorOptions, start: &Start) -> io::Result<Self> {
         let files = HealFiles(files);
         let stored = files.load()?;
         let mut journal = stored.clone();

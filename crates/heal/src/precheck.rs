@@ -7,7 +7,7 @@ use std::io;
 
 use cluster::Member;
 use platform::Disk;
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 
 use crate::journal::{Journal, Stage};
 use crate::{HealFiles, PeerReport};
@@ -25,7 +25,7 @@ impl<D: Disk> Precheck<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn new(files: &Files<D>) -> io::Result<Self> {
+    pub fn new(files: &DataDir<D>) -> io::Result<Self> {
         let files = HealFiles(files.clone());
         Ok(Self { journal: files.load()?, files })
     }

@@ -17,7 +17,8 @@ use cluster::{Cluster, Member, PeerRelease, Version};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::DataDir;
 
 use self::first_start::may_have_run;
 pub use self::join::Join;
@@ -172,9 +173,9 @@ impl<D: Disk> StartupRecovery<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn resume(files: &Files<D>, wants_force: bool) -> io::Result<Option<Start>> {
+    pub fn resume(files: &DataDir<D>, wants_force: bool) -> io::Result<Option<Start>> {
         let files = HealFiles(files.clone());
-        if !files.0.has_wal()? {
+        if !files.0.has_wal().map_err(io::Error::other)? {
             return Ok(None);
         }
         let mut journal = files.load()?;
@@ -215,12 +216,12 @@ impl<D: Disk> StartupRecovery<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn new(files: Files<D>, config: StartupConfig) -> io::Result<Self> {
+    pub fn new(files: DataDir<D>, config: StartupConfig) -> io::Result<Self> {
         let files = HealFiles(files);
         let mut journal = files.load()?;
         let may_resume = journal.stage == Stage::Corrupted
             && !journal.meta.is_provisional
-            && files.0.has_wal()?;
+            && files.0.has_wal().map_err(io::Error::other)?;
         if journal.stage == Stage::Resuming {
             // The operator may repair the files before the next start.
             journal.stage = Stage::Corrupted;

@@ -17,7 +17,7 @@ use known_bugs::known_bug;
 use platform::{Call, Disk, File, Open};
 
 use crate::FILE_MODE;
-use crate::boot::Files;
+use crate::data_dir::DataDir;
 
 /// The free space if nothing limits it, or if it cannot be determined.
 const UNLIMITED_BYTES: u64 = u64::MAX;
@@ -51,7 +51,7 @@ pub enum DiskFullAction {
 /// A member's expendable files. A failure to measure or remove one changes no data, and is ignored.
 #[derive(Debug)]
 pub struct Ballast<D> {
-    files: Files<D>,
+    files: DataDir<D>,
     segment_bytes: u64,
     /// The maximum total size of the member's files under a hidden limit.
     hidden_limit: Option<u64>,
@@ -68,7 +68,7 @@ pub struct Ballast<D> {
 
 impl<D: Disk> Ballast<D> {
     /// Starts managing a member's files, and removes a ballast file left by a crash.
-    pub fn new(files: Files<D>, segment_bytes: u64, request_timeout: Duration) -> Self {
+    pub fn new(files: DataDir<D>, segment_bytes: u64, request_timeout: Duration) -> Self {
         let reserve = Self {
             files,
             segment_bytes,

@@ -11,7 +11,6 @@
 //!
 //! Between the steps the server logs, checks versions and queries other members.
 
-mod files;
 mod first_start;
 mod force;
 mod inspect;
@@ -29,13 +28,13 @@ use raft::ConfState;
 use wal::snap::Snapshotter;
 use wal::{Metadata, Wal};
 
-pub use self::files::Files;
 pub use self::first_start::FirstStart;
 pub use self::force::{ForceError, Forced, check_force};
 pub use self::inspect::{Inspection, has_foreign_database};
 pub use self::replay::apply_entries;
 pub use self::restart::State;
 pub use self::start::Start;
+use crate::data_dir::DataDir;
 pub use crate::pairing::{Mismatch, SEARCHED_ENTRIES, has_last_write};
 use crate::{Boot, DIR_MODE, FILE_MODE};
 
@@ -70,7 +69,7 @@ pub struct Opened<D: Disk> {
     pub is_repaired: bool,
     log: Option<Wal<D>>,
     began_empty: bool,
-    files: Files<D>,
+    files: DataDir<D>,
     options: Options,
 }
 
@@ -90,7 +89,7 @@ pub struct Storage<D: Disk> {
     /// The path of the database.
     pub db: PathBuf,
     /// The other files.
-    pub files: Files<D>,
+    pub files: DataDir<D>,
 }
 
 /// The parts of a member that come from its data directory.
@@ -214,12 +213,12 @@ pub enum Error {
 ///
 /// # Errors
 /// See [`Error`].
-pub fn prepare<D: Disk>(files: &Files<D>, start: &Start) -> Result<(), Error> {
+pub fn prepare<D: Disk>(files: &DataDir<D>, start: &Start) -> Result<(), Error> {
     if matches!(start, Start::Forced) {
         check_force(files)?;
     }
     let snap_dir = files.snap_dir();
-    let dirs = files.member_dir.parent().into_iter().chain([&*snap_dir, &*files.wal_dir]);
+    let dirs = [&files.path, &snap_dir, &files.wal_dir];
     for dir in dirs {
         make_dir(&files.disk, dir)?;
     }
@@ -246,7 +245,7 @@ impl<D: Disk> Opened<D> {
     ///
     /// # Errors
     /// See [`Error`]. If another process has locked the database, the call may be retried.
-    pub fn open(files: &Files<D>, disk: &D, options: &Options) -> Result<Self, Error> {
+    pub fn open(files: &DataDir<D>, disk: &D, options: &Options) -> Result<Self, Error> {
         let db = files.database_path();
         let open = || Backend::open(disk.clone(), &db, options.backend.clone());
         let ((backend, committer), discarded) = match open() {
@@ -285,7 +284,10 @@ impl<D: Disk> Opened<D> {
 
 /// If the database is corrupted and tiny, and there is no WAL, the first start was interrupted
 /// before the database was ever used.
-fn is_unused_database<D: Disk>(files: &Files<D>, error: &bolt::Error) -> Result<bool, wal::Error> {
+fn is_unused_database<D: Disk>(
+    files: &DataDir<D>,
+    error: &bolt::Error,
+) -> Result<bool, wal::Error> {
     if !matches!(error, bolt::Error::Corrupted(_)) || wal::exists(&files.disk, &files.wal_dir)? {
         return Ok(false);
     }

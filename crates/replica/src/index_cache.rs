@@ -21,7 +21,8 @@ use mvcc::SavedIndex;
 use platform::{Disk, File, Open};
 
 use crate::FILE_MODE;
-use crate::boot::{Files, Start};
+use crate::boot::Start;
+use crate::data_dir::{DataDir, StateFile};
 
 /// The name and the version of the format. A cache survives an upgrade, so raise the version also
 /// when a scan builds another index than before, or looks for other malformed pages.
@@ -61,7 +62,7 @@ impl IndexCache {
     /// # Errors
     /// See [`Error`]. No file is left, if the disk permits its removal.
     pub fn save<D: Disk>(
-        files: &Files<D>,
+        files: &DataDir<D>,
         applier: &Applier,
         free_pages: Option<&FreePages>,
         modified: u64,
@@ -74,11 +75,11 @@ impl IndexCache {
         let Some(free_pages) = free_pages.filter(|free_pages| free_pages.is_of(&tx)) else {
             return Err(Error::InDoubt("the database lacks checksums or fsyncs, or has changed"));
         };
-        let path = files.index_cache_path();
+        let path = files.state_path(StateFile::IndexCache);
         let mut blocks = Blocks::new(files.disk.open(&path, Open::Truncate(FILE_MODE))?);
         let mut write = |block: &[u8]| -> io::Result<()> {
             let needed_bytes = FREE_BYTES_MIN + block.len() as u64;
-            if files.disk.free_bytes(&files.member_dir).is_some_and(|free| free < needed_bytes) {
+            if files.disk.free_bytes(&files.member_dir()).is_some_and(|free| free < needed_bytes) {
                 return Err(ErrorKind::StorageFull.into());
             }
             if is_late() { Err(ErrorKind::TimedOut.into()) } else { blocks.write(block) }
@@ -107,13 +108,13 @@ impl IndexCache {
     /// # Errors
     /// See [`Error`]. The caller must then scan the database.
     pub fn take<D: Disk>(
-        files: &Files<D>,
+        files: &DataDir<D>,
         start: &Start,
         cluster: &Cluster,
         tx: &ReadTx,
         modified: u64,
     ) -> Result<Self, Error> {
-        let path = files.index_cache_path();
+        let path = files.state_path(StateFile::IndexCache);
         if !files.disk.exists(&path)? {
             return Err(Error::Missing);
         }

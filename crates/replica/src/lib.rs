@@ -17,6 +17,7 @@ mod apply_progress;
 mod backlog;
 mod ballast;
 pub mod boot;
+pub mod data_dir;
 mod forwarded;
 pub mod founding;
 pub mod handshake;

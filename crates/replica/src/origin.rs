@@ -14,14 +14,13 @@
 use std::io;
 use std::ops::ControlFlow;
 
+use crate::data_dir::{DataDir, StateFile};
+use crate::{Boot, founding, handshake};
 use apply::Applier;
 use backend::Bucket;
 use bytes::Bytes;
 use platform::Disk;
 use raft::EntryId;
-
-use crate::boot::Files;
-use crate::{Boot, founding, handshake};
 
 /// The size of an encoded [`Origin`].
 const ENCODED_BYTES: usize = 12;
@@ -61,7 +60,7 @@ impl Origin {
     /// # Errors
     /// If the database is corrupted, or the disk fails.
     pub fn establish<D: Disk>(
-        files: &Files<D>,
+        files: &DataDir<D>,
         boot: &Boot,
         began_empty: bool,
         applier: &Applier,
@@ -74,8 +73,8 @@ impl Origin {
         if began_empty || snapshot.index == 0 {
             // A stored origin belongs to files that the member no longer has.
             if stored.is_some() {
-                files.disk.remove(&files.origin_path())?;
-                files.disk.sync_dir_if_possible(&files.member_dir)?;
+                files.disk.remove(&files.state_path(StateFile::Origin))?;
+                files.disk.sync_dir_if_possible(&files.member_dir())?;
             }
             return Ok(began_empty.then_some(Self::EMPTY));
         }
@@ -84,7 +83,7 @@ impl Origin {
         }
         let origin = Self::of(applier)?;
         if stored != Some(origin) {
-            files.replace(&files.origin_path(), &origin.encode())?;
+            files.replace(StateFile::Origin, &origin.encode())?;
         }
         Ok(Some(origin))
     }
@@ -116,8 +115,8 @@ impl Origin {
     }
 
     /// What the first start after a restore has stored, if there was one.
-    pub(crate) fn load<D: Disk>(files: &Files<D>) -> io::Result<Option<Self>> {
-        Ok(files.read(&files.origin_path())?.and_then(|bytes| Self::decode(&bytes)))
+    pub(crate) fn load<D: Disk>(files: &DataDir<D>) -> io::Result<Option<Self>> {
+        Ok(files.read(StateFile::Origin)?.and_then(|bytes| Self::decode(&bytes)))
     }
 
     fn encode(self) -> Vec<u8> {

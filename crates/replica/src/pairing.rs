@@ -20,7 +20,7 @@ use wal::{Lookup, Replay, SnapshotRecord};
 
 use self::writes::Overlap;
 pub use self::writes::has_last_write;
-use crate::boot::Files;
+use crate::data_dir::DataDir;
 use crate::founding;
 use crate::origin::Origin;
 
@@ -148,7 +148,7 @@ impl Database {
     /// restore. Both begin with the same entries, so the indexes and terms show nothing.
     pub(crate) fn is_restored_over<D: Disk>(
         &self,
-        files: &Files<D>,
+        files: &DataDir<D>,
         snapshot: &SnapshotRecord,
         replay: &Replay,
     ) -> bool {
@@ -171,7 +171,7 @@ impl Database {
         }
         // etcd may have been killed like that, so this needs evidence. A restore without
         // `--wal-dir` leaves its own WAL in the default place.
-        let default_wal = wal::open_for_read(&files.disk, &files.member_dir.join("wal"), snapshot);
+        let default_wal = wal::open_for_read(&files.disk, &files.default_wal_dir(), snapshot);
         default_wal.is_ok_and(|replay| replay.entries.is_empty())
             || has_last_write(&self.reader, later_entries)
     }
@@ -401,7 +401,10 @@ fn starts_empty(snapshot_records: &[SnapshotRecord]) -> bool {
 
 /// Whether the WAL proves that its cluster began without data. That of a member that has joined by
 /// a snapshot does not, because it lacks the first entry.
-pub(crate) fn began_empty<D: Disk>(files: &Files<D>, snapshot_records: &[SnapshotRecord]) -> bool {
+pub(crate) fn began_empty<D: Disk>(
+    files: &DataDir<D>,
+    snapshot_records: &[SnapshotRecord],
+) -> bool {
     let first = Lookup::new(EntryId { term: founding::TERM, index: 1 }, 1, 1);
     starts_empty(snapshot_records)
         && first.read(&files.disk, &files.wal_dir).is_ok_and(|excerpt| !excerpt.entries.is_empty())

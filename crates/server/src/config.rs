@@ -268,7 +268,7 @@ impl Config {
 
     /// The WAL directory, with its default filled in.
     pub(crate) fn wal_dir(&self) -> PathBuf {
-        self.wal_dir.clone().unwrap_or_else(|| self.data_dir().join("member/wal"))
+        self.files().wal_dir
     }
 
     /// The data directory, with its default filled in.

@@ -20,7 +20,8 @@ use std::sync::Arc;
 use heal::{HealFiles, Loss};
 use platform::OsDisk;
 use replica::BootError;
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::DataDir;
 use settings::ExtraSettings;
 use tracing::{error, warn};
 use transport::Tls;
@@ -79,8 +80,8 @@ pub(crate) fn launch_dry_run<T>(
     })
 }
 
-fn disk_error(files: &Files<OsDisk>, err: io::Error) -> LaunchError {
-    LaunchError::data_dir("self-heal in", &files.member_dir, err)
+fn disk_error(files: &DataDir<OsDisk>, err: io::Error) -> LaunchError {
+    LaunchError::data_dir("self-heal in", &files.member_dir(), err)
 }
 
 /// Whether the error means corrupted files. Replacing the data would not fix a failing disk or a

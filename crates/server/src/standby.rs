@@ -60,7 +60,7 @@ pub(crate) fn complete_failover(
     files.complete(wal::Options::default(), progress).map_err(|err| {
         LaunchError::data_dir(
             "complete the takeover in",
-            &files.0.member_dir,
+            &files.0.member_dir(),
             std::io::Error::other(err),
         )
     })

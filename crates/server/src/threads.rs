@@ -29,7 +29,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use platform::OsDisk;
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use rpc::{AccessLog, Inbox, ReactorMessage};
 use transport::Transport;
 
@@ -63,7 +63,7 @@ pub(crate) struct Threads {
     pub(crate) monitor: Option<MonitorHandle>,
     pub(crate) reporters: Reporters,
     /// The data directory, for the index cache.
-    pub(crate) files: Files<OsDisk>,
+    pub(crate) files: DataDir<OsDisk>,
 }
 
 /// The threads that report on the member, and start before its state is restored.

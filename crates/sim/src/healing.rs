@@ -21,7 +21,8 @@ use heal::{
     Step,
 };
 use platform::MemDisk;
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::DataDir;
 use replica::{ConfProposal, Event, Promoter};
 
 pub(crate) use self::faults::has_corrupt_record;
@@ -103,12 +104,8 @@ pub(crate) fn url(node: usize) -> String {
 }
 
 impl Node {
-    pub(crate) fn files(&self) -> Files<MemDisk> {
-        Files {
-            disk: self.disk.clone(),
-            member_dir: "/data/member".into(),
-            wal_dir: "/data/member/wal".into(),
-        }
+    pub(crate) fn files(&self) -> DataDir<MemDisk> {
+        DataDir::new(self.disk.clone(), "/data".as_ref(), None)
     }
 
     pub(crate) fn monitor(&self) -> Option<(&Monitor<MemDisk>, &Process)> {
@@ -201,7 +198,7 @@ impl World {
     }
 
     /// Returns whether a healthy member may join those that it reaches.
-    fn precheck(&self, node: usize, files: &Files<MemDisk>) -> io::Result<bool> {
+    fn precheck(&self, node: usize, files: &DataDir<MemDisk>) -> io::Result<bool> {
         let peer_report = |other: usize| Some((url(other), self.nodes[other].peer_report()?));
         let peer_reports = self.reachable(node).into_iter().filter_map(peer_report).collect();
         heal::Precheck::new(files)?.finish(&peer_reports)

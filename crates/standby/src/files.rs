@@ -14,14 +14,10 @@ use std::time::Duration;
 
 use known_bugs::known_bug;
 use platform::{Disk, File, Open};
-use replica::boot::Files;
+use replica::data_dir::{DataDir, StateFile};
 use serde::{Deserialize, Serialize};
 
 use crate::takeover::Plan;
-
-/// The file with the last time at which the member was known to be current, in seconds since the
-/// Unix epoch.
-const CURRENT_AT_FILE: &str = "standby-current-at";
 
 /// Why a failover cannot be recorded or carried out.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +85,7 @@ struct Record {
 
 /// The files of a member that may be a standby.
 #[derive(Clone, Debug)]
-pub struct StandbyFiles<D>(pub Files<D>);
+pub struct StandbyFiles<D>(pub DataDir<D>);
 
 impl<D: Disk> StandbyFiles<D> {
     /// Records a plan that the member has accepted. On the source, the database file must be at the
@@ -144,7 +140,7 @@ impl<D: Disk> StandbyFiles<D> {
 
     /// The directory in which a failover keeps the old files.
     pub fn aside(&self, plan: &Plan) -> PathBuf {
-        self.0.member_dir.join(quarantine_name(plan))
+        self.0.member_dir().join(quarantine_name(plan))
     }
 
     /// Records that the member has all writes from before this time since the Unix epoch.
@@ -152,40 +148,36 @@ impl<D: Disk> StandbyFiles<D> {
     /// # Errors
     /// If the disk fails.
     pub fn note_current(&self, time: Duration) -> io::Result<()> {
-        self.0.replace(
-            &self.0.member_dir.join(CURRENT_AT_FILE),
-            time.as_secs().to_string().as_bytes(),
-        )
+        self.0.replace(StateFile::CurrentAt, time.as_secs().to_string().as_bytes())
     }
 
     /// The last time that was [recorded](Self::note_current), if it can be read.
     pub fn current_at(&self) -> Option<Duration> {
-        let bytes = self.0.read(&self.0.member_dir.join(CURRENT_AT_FILE)).ok()??;
+        let bytes = self.0.read(StateFile::CurrentAt).ok()??;
         str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
     }
 
     fn lock_old_database(&self, quarantine: &str) -> Result<D::File, Error> {
-        let moved = self.0.member_dir.join(quarantine).join("snap/db");
+        let moved = self.0.quarantined_database_path(quarantine);
         let path = if self.0.disk.exists(&moved)? { moved } else { self.0.database_path() };
         let file = self.0.disk.open(&path, Open::ReadWrite)?;
         if file.try_lock()? { Ok(file) } else { Err(Error::InUse) }
     }
 
     fn load(&self) -> Result<Option<Record>, Error> {
-        if !self.0.has_failover_record() {
+        if !self.0.has(StateFile::Failover) {
             return Ok(None);
         }
-        let path = self.0.failover_record_path();
-        let bytes = self.0.read(&path)?.unwrap_or_default();
+        let bytes = self.0.read(StateFile::Failover)?.unwrap_or_default();
         match serde_json::from_slice::<Record>(&bytes) {
             Ok(record) if record.plan.is_valid() => Ok(Some(record)),
-            _ => Err(Error::Record(path)),
+            _ => Err(Error::Record(self.0.state_path(StateFile::Failover))),
         }
     }
 
     fn save(&self, record: &Record) -> Result<(), Error> {
         let json = serde_json::to_vec(record).expect("numbers and text can be written");
-        Ok(self.0.replace(&self.0.failover_record_path(), &json)?)
+        Ok(self.0.replace(StateFile::Failover, &json)?)
     }
 }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use heal::{History, MemberState};
 use platform::{Disk, File, MemDisk, Open, Operation};
-use replica::boot::Files;
+use replica::data_dir::{DataDir, StateFile};
 
 use crate::{RunningMember, cluster, stopped_files};
 
 const AGREEING: [(bool, u32); 2] = [(true, 5); 2];
 const DIFFERING: [(bool, u32); 2] = [(true, 6); 2];
 
-fn fill(files: &Files<MemDisk>) {
+fn fill(files: &DataDir<MemDisk>) {
     files.disk.set_capacity(Some(files.disk.used()));
 }
 
@@ -25,8 +25,8 @@ fn poll_later(running: &mut RunningMember) {
 }
 
 /// Whether a new process takes the origin of the data as known.
-fn has_known_origin(files: &Files<MemDisk>) -> bool {
-    let files = Files { disk: files.disk.crashed(), ..files.clone() };
+fn has_known_origin(files: &DataDir<MemDisk>) -> bool {
+    let files = DataDir { disk: files.disk.crashed(), ..files.clone() };
     !RunningMember::new(files).monitor.must_hear_all()
 }
 
@@ -53,7 +53,10 @@ fn a_failed_write_of_the_journal_is_retried() {
 #[test]
 fn a_successor_serves_only_when_its_verification_is_stored() {
     let files = stopped_files(None);
-    let journal = files.disk.open(&files.journal_path(), Open::Create(0o600)).expect("a file");
+    let journal = files
+        .disk
+        .open(&files.state_path(StateFile::Journal), Open::Create(0o600))
+        .expect("a file");
     journal.write_all_at(b"verifying 1\ncluster 7 attempts 1\n[]\n", 0).expect("a journal");
     let mut running = RunningMember::new(files.clone());
     fill(&files);

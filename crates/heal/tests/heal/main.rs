@@ -16,7 +16,8 @@ use heal::{
 use mvcc::KvHash;
 use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::{DataDir, StateFile};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -36,14 +37,14 @@ fn cluster() -> Cluster {
     cluster
 }
 
-fn empty_files() -> Files<MemDisk> {
+fn empty_files() -> DataDir<MemDisk> {
     let disk = MemDisk::new();
     disk.create_dir_all("/data/member/snap".as_ref(), 0o700).expect("a folder");
-    Files { disk, member_dir: "/data/member".into(), wal_dir: "/data/member/wal".into() }
+    DataDir::new(disk, "/data".as_ref(), None)
 }
 
 /// The files of a member with a WAL and a database that has stopped for this loss.
-fn stopped_files(loss: Option<Loss>) -> Files<MemDisk> {
+fn stopped_files(loss: Option<Loss>) -> DataDir<MemDisk> {
     let files = empty_files();
     let ids = wal::Metadata { node_id: 1, cluster_id: 7 };
     let options = wal::Options { segment_bytes: 4096, ..wal::Options::default() };
@@ -58,12 +59,12 @@ fn stopped_files(loss: Option<Loss>) -> Files<MemDisk> {
     files
 }
 
-fn recovery(files: Files<MemDisk>, id: u64) -> StartupRecovery<MemDisk> {
+fn recovery(files: DataDir<MemDisk>, id: u64) -> StartupRecovery<MemDisk> {
     recovery_with_limit(files, id, 1)
 }
 
 fn recovery_with_limit(
-    files: Files<MemDisk>,
+    files: DataDir<MemDisk>,
     id: u64,
     max_learners: usize,
 ) -> StartupRecovery<MemDisk> {
@@ -186,7 +187,7 @@ fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader(
 }
 
 /// Gives the database one key, as the result of the entry `applied`.
-fn put_a_key(files: &Files<MemDisk>, applied: EntryId) {
+fn put_a_key(files: &DataDir<MemDisk>, applied: EntryId) {
     let opened =
         backend::Backend::open(files.disk.clone(), &files.database_path(), Default::default());
     let (mut backend, mut committer) = opened.expect("a database");
@@ -305,7 +306,7 @@ struct RunningMember {
 }
 
 impl RunningMember {
-    fn new(files: Files<MemDisk>) -> Self {
+    fn new(files: DataDir<MemDisk>) -> Self {
         let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
         let (mut backend, _committer) = opened.expect("a backend");
         let (store, _) = mvcc::Store::restore(&mut backend).expect("a store");
@@ -405,7 +406,7 @@ fn a_result_is_on_the_disk_before_the_member_acts_on_it() {
     let operations = files.disk.operations();
     running.poll();
     assert_eq!(files.disk.operations(), operations);
-    assert!(files.disk.exists(&files.journal_path()).expect("a disk"));
+    assert!(files.disk.exists(&files.state_path(StateFile::Journal)).expect("a disk"));
 }
 
 #[test]
@@ -487,7 +488,7 @@ fn a_peer_that_lags_once_does_not_end_the_healing() {
 
 /// Lets the member 4 join at the peer URL of `at`. Returns its first step that is not a wait.
 fn join(
-    files: &Files<MemDisk>,
+    files: &DataDir<MemDisk>,
     at: u64,
     is_founder: bool,
     token: Option<&str>,
@@ -523,7 +524,7 @@ fn proposed(step: &Step) -> ConfChange {
 }
 
 /// The cluster after a member has added itself at a mistyped URL, and the ID of that learner.
-fn cluster_after_typo(files: &Files<MemDisk>) -> (Cluster, u64) {
+fn cluster_after_typo(files: &DataDir<MemDisk>) -> (Cluster, u64) {
     let id = proposed(&join(files, 9, false, None, &cluster())).node_id;
     let learner = Member { id, peer_urls: vec![url(9)], is_learner: true, ..Member::default() };
     (Cluster::from_members(7, (1..=3).map(member).chain([learner])), id)

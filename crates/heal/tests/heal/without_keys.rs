@@ -15,7 +15,7 @@ struct Database {
 }
 
 impl Database {
-    fn new(files: &Files<MemDisk>) -> Self {
+    fn new(files: &DataDir<MemDisk>) -> Self {
         let opened = Backend::open(files.disk.clone(), &files.database_path(), Default::default());
         let (mut backend, committer) = opened.expect("a database");
         let (store, _) = Store::restore(&mut backend).expect("a store");

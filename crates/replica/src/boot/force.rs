@@ -19,6 +19,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::restart::{State, newer_database};
+use crate::data_dir::{DataDir, StateFile};
 use backend::Backend;
 use bytes::Bytes;
 use cluster::{Cluster, Member};
@@ -28,9 +30,6 @@ use raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
 use raft::{ConfChange, Entry, EntryType, HardState};
 use wal::Wal;
 use wal::snap::Snapshotter;
-
-use super::Files;
-use super::restart::{State, newer_database};
 
 /// The peer URL of a member that its own WAL does not know, as in etcd.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -125,18 +124,18 @@ impl Forced {
 ///
 /// # Errors
 /// See [`ForceError`].
-pub fn check_force<D: Disk>(files: &Files<D>) -> Result<(), ForceError> {
+pub fn check_force<D: Disk>(files: &DataDir<D>) -> Result<(), ForceError> {
     let Some(mut state) = read_state(files) else { return Ok(()) };
     // A standby that follows a failover begins without data, and would serve an empty cluster under
     // the new ID.
-    if force_new_cluster(&mut state)?.adds_member && files.has_failover_record() {
+    if force_new_cluster(&mut state)?.adds_member && files.has(StateFile::Failover) {
         return Err(ForceError::NoData);
     }
     Ok(())
 }
 
-fn read_state<D: Disk>(files: &Files<D>) -> Option<State> {
-    let Files { disk, wal_dir, .. } = files;
+fn read_state<D: Disk>(files: &DataDir<D>) -> Option<State> {
+    let DataDir { disk, wal_dir, .. } = files;
     let snapshot_record = wal::valid_snapshots(disk, wal_dir).ok()?.pop().unwrap_or_default();
     let snapshotter = Snapshotter::new(disk.clone(), &files.snap_dir());
     let db = files.database_path();

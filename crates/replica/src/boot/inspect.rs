@@ -10,7 +10,8 @@ use raft::{Entry, EntryId};
 use wal::{Reading, SnapshotRecord};
 
 use super::restart::newer_database;
-use super::{Error, Files, Opened, Options};
+use super::{Error, Opened, Options};
+use crate::data_dir::DataDir;
 use crate::pairing::{Database, Mismatch, StaleDatabase, began_empty};
 
 /// A WAL that matches the database; the argument of [`Opened::open_log`].
@@ -116,7 +117,7 @@ impl<D: Disk> Opened<D> {
 
 /// Whether startup will reject the database as that of another cluster. Other failures are left for
 /// startup to report.
-pub fn has_foreign_database<D: Disk>(files: &Files<D>) -> bool {
+pub fn has_foreign_database<D: Disk>(files: &DataDir<D>) -> bool {
     // Opening would create a database that is missing.
     if !files.disk.exists(&files.database_path()).unwrap_or(false) {
         return false;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use platform::{Call, Disk, File, MemDisk, MemFile, Open};
 use raft::{ConfState, Entry, HardState};
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use replica::{Ballast, DiskFullAction};
 use wal::{Metadata, SnapshotRecord, Wal};
 
@@ -41,7 +41,7 @@ impl Member {
         log.release(28);
         disk.set_capacity(Some(capacity));
         disk.show_capacity(Some(shown));
-        let files = Files { disk: disk.clone(), member_dir: "/member".into(), wal_dir: WAL.into() };
+        let files = DataDir::new(disk.clone(), "/".as_ref(), Some(WAL.as_ref()));
         Self { disk, log, reserve: Ballast::new(files, SEGMENT, TIMEOUT), database }
     }
 

@@ -11,7 +11,8 @@ use raft::{
     SnapshotMetadata,
 };
 use replica::Boot;
-use replica::boot::{self, Files, FirstStart, ForceError, Loaded, Opened, Start};
+use replica::boot::{self, FirstStart, ForceError, Loaded, Opened, Start};
+use replica::data_dir::DataDir;
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
@@ -41,8 +42,8 @@ fn entry(index: u64, change: Option<ConfChange>) -> Entry {
     Entry { term: 1, index, entry_type, data: data.unwrap_or_default().into() }
 }
 
-fn files(disk: &MemDisk) -> Files<MemDisk> {
-    Files { disk: disk.clone(), member_dir: "/data/member".into(), wal_dir: WAL_DIR.into() }
+fn files(disk: &MemDisk) -> DataDir<MemDisk> {
+    DataDir::new(disk.clone(), "/data".as_ref(), Some(WAL_DIR.as_ref()))
 }
 
 fn options() -> boot::Options {

@@ -15,7 +15,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message as _;
 use raft::{ConfState, Entry};
-use replica::boot::{self, Files, Start};
+use replica::boot::{self, Start};
+use replica::data_dir::{DataDir, StateFile};
 use replica::index_cache::{Error, IndexCache};
 
 const NOW: Duration = Duration::ZERO;
@@ -28,14 +29,14 @@ fn cluster(local_id: u64, cluster_id: u64) -> Cluster {
     cluster
 }
 
-fn open(files: &Files<MemDisk>) -> (Backend, Committer<MemDisk>) {
+fn open(files: &DataDir<MemDisk>) -> (Backend, Committer<MemDisk>) {
     boot::prepare(files, &Start::Ordinary).expect("directories");
     let options = backend::Options { map_bytes: 1 << 20, alloc_bytes: 0, ..Default::default() };
     Backend::open(files.disk.clone(), &files.database_path(), options).expect("a database")
 }
 
 struct Member {
-    files: Files<MemDisk>,
+    files: DataDir<MemDisk>,
     applier: Applier,
     committer: Committer<MemDisk>,
     output: Output,
@@ -45,7 +46,7 @@ impl Member {
     /// A member with two leases, and no keys.
     fn new() -> Self {
         let disk = MemDisk::new();
-        let files = Files { disk, member_dir: "/data/member".into(), wal_dir: "/wal".into() };
+        let files = DataDir::new(disk, "/data".as_ref(), Some("/wal".as_ref()));
         let (mut backend, mut committer) = open(&files);
         committer.add_checksums(&mut backend, |_| ()).expect("checksums");
         let mut member = Self::restore(files, backend, committer, None);
@@ -68,7 +69,7 @@ impl Member {
     }
 
     fn restore(
-        files: Files<MemDisk>,
+        files: DataDir<MemDisk>,
         backend: Backend,
         mut committer: Committer<MemDisk>,
         cache: Option<IndexCache>,
@@ -166,20 +167,26 @@ impl Member {
     }
 
     fn has_cache(&self) -> bool {
-        self.files.disk.exists(&self.files.index_cache_path()).expect("no fault")
+        self.files.disk.exists(&self.files.state_path(StateFile::IndexCache)).expect("no fault")
     }
 
     fn saved_bytes(&self) -> Vec<u8> {
         self.save().expect("saved");
-        let file =
-            self.files.disk.open(&self.files.index_cache_path(), Open::Read).expect("a file");
+        let file = self
+            .files
+            .disk
+            .open(&self.files.state_path(StateFile::IndexCache), Open::Read)
+            .expect("a file");
         let mut bytes = vec![0; file.len().expect("a length") as usize];
         file.read_exact_at(&mut bytes, 0).expect("read");
         bytes
     }
 
     fn put_back(&self, bytes: &[u8]) {
-        let file = self.files.disk.open(&self.files.index_cache_path(), Open::Truncate(0o600));
+        let file = self
+            .files
+            .disk
+            .open(&self.files.state_path(StateFile::IndexCache), Open::Truncate(0o600));
         file.expect("a file").write_all_at(bytes, 0).expect("written");
     }
 }

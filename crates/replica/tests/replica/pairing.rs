@@ -11,13 +11,14 @@ use cluster::{Cluster, Member, Version};
 use platform::{Disk, Fault, File, MemDisk, Open, Survival};
 use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
-use replica::boot::{self, Error, Files, Mismatch, Opened, Start};
+use replica::boot::{self, Error, Mismatch, Opened, Start};
+use replica::data_dir::{DataDir, StateFile};
 use replica::invariants::{Directory, Finding, check_directory};
 use replica::origin::Origin;
 use wal::{SnapshotRecord, Wal};
 
-fn files(disk: &MemDisk) -> Files<MemDisk> {
-    Files { disk: disk.clone(), member_dir: "/data/member".into(), wal_dir: "/wal".into() }
+fn files(disk: &MemDisk) -> DataDir<MemDisk> {
+    DataDir::new(disk.clone(), "/data".as_ref(), Some("/wal".as_ref()))
 }
 
 fn options() -> boot::Options {
@@ -443,7 +444,7 @@ fn a_member_knows_its_origin_for_as_long_as_it_has_the_same_log() {
     let restored = founded.beside(restored(&founded.clone().puts("ab", "1"), 2), 2);
     let first = origin(&restored);
     assert_eq!(first.map(|origin| origin.revision), Some(3));
-    let path = files(&restored).origin_path();
+    let path = files(&restored).state_path(StateFile::Origin);
     let with_stored_origin = |disk: MemDisk| {
         let mut bytes = [0; 12];
         restored

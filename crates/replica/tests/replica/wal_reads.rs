@@ -7,7 +7,8 @@ use std::sync::mpsc::{self, Sender};
 use cluster::{Cluster, Member, Version};
 use platform::{Call, Disk, Layer, Layered, MemDisk};
 use raft::{ConfState, Entry, EntryId, HardState, Snapshot, SnapshotMetadata};
-use replica::boot::{self, Files, Opened, Start};
+use replica::boot::{self, Opened, Start};
+use replica::data_dir::DataDir;
 use replica::{Boot, LogWriter};
 use wal::snap::Snapshotter;
 use wal::{Lookup, Wal};
@@ -31,8 +32,8 @@ impl Layer for Reads {
     }
 }
 
-fn files<D: Disk>(disk: &D) -> Files<D> {
-    Files { disk: disk.clone(), member_dir: "/data/member".into(), wal_dir: "/wal".into() }
+fn files<D: Disk>(disk: &D) -> DataDir<D> {
+    DataDir::new(disk.clone(), "/data".as_ref(), Some("/wal".as_ref()))
 }
 
 fn options() -> boot::Options {

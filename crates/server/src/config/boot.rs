@@ -1,13 +1,14 @@
 //! Converts flags into the options of [`replica::boot`].
 
 use platform::OsDisk;
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::DataDir;
 
 use super::Config;
 
 impl Config {
-    pub(crate) fn files(&self) -> Files<OsDisk> {
-        Files { disk: OsDisk, member_dir: self.data_dir().join("member"), wal_dir: self.wal_dir() }
+    pub(crate) fn files(&self) -> DataDir<OsDisk> {
+        DataDir::new(OsDisk, &self.data_dir(), self.wal_dir.as_deref())
     }
 
     /// How the member starts if only the flags decide.

@@ -9,7 +9,8 @@ use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
 use heal::{Blocker, HealFiles, Join, Precheck, Round, StartupConfig, StartupRecovery, Step};
 use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile, fs};
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::{DataDir, StateFile};
 use settings::ExtraSettings;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -56,7 +57,7 @@ pub(super) fn admit(
     config: &Config,
     extra_settings: &ExtraSettings,
     tls: &Tls,
-    files: &Files<OsDisk>,
+    files: &DataDir<OsDisk>,
     report: &StartReport,
 ) -> Result<Start, LaunchError> {
     report.working("self-heal: checking the data directory");
@@ -85,7 +86,8 @@ pub(super) fn admit(
     // Checked again, because a newer release may have held the database until now.
     version_check::check_files(files)?;
     let _probes = if extra_settings.join() { Some(ProbePort::open(config)?) } else { None };
-    let has_journal = OsDisk.exists(&files.journal_path()).map_err(to_launch_error)?;
+    let has_journal =
+        OsDisk.exists(&files.state_path(StateFile::Journal)).map_err(to_launch_error)?;
     let mut recovery = StartupRecovery::new(
         files.clone(),
         local_member_info(config, extra_settings, has_journal)?,
@@ -153,7 +155,7 @@ pub(super) fn admit(
 
 /// Returns whether a member with intact data may join the members that run at the URLs of its
 /// cluster.
-fn precheck(querier: PeerQuerier, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
+fn precheck(querier: PeerQuerier, files: &DataDir<OsDisk>) -> Result<bool, LaunchError> {
     let to_launch_error = |err| disk_error(files, err);
     let precheck_state = Precheck::new(files).map_err(to_launch_error)?;
     let runtime = new_runtime()?;
@@ -229,7 +231,7 @@ struct RecoveryLoop<'a> {
     recovery: StartupRecovery<OsDisk>,
     querier: PeerQuerier,
     words: shell::MemberWords,
-    files: &'a Files<OsDisk>,
+    files: &'a DataDir<OsDisk>,
     wal_lock: wal::Lock<OsFile>,
     report: &'a StartReport,
     runtime: Runtime,

@@ -239,7 +239,7 @@ impl LaunchContext<'_> {
         identity: PeerIdentity,
     ) -> Result<Peers, LaunchError> {
         // The fsyncs of a received snapshot must not count as WAL fsyncs.
-        let snap_dir = self.config.data_dir().join("member/snap");
+        let snap_dir = self.config.files().snap_dir();
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
         let tls = &self.security.peers;
         let access_log = reporters.access_log_queue();

@@ -10,6 +10,7 @@ use gotext::std_duration;
 use metrics::Metrics;
 use platform::{Disk, OsDisk, Resources};
 use prometheus::IntGauge;
+use replica::data_dir::MEMBER;
 use tracing::{info, warn};
 
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};
@@ -19,7 +20,7 @@ use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VE
 const V2_DEPRECATION: &str = "write-only";
 
 /// The names that a data directory may contain. `proxy` belongs to the proxy of etcd 2.
-const DATA_DIR_ENTRIES: [&str; 2] = ["member", "proxy"];
+const DATA_DIR_ENTRIES: [&str; 2] = [MEMBER, "proxy"];
 /// Below this memory limit, startup may fail: it loads the key index, and up to 128 MiB of a WAL
 /// that was written without a limit. An OOM kill leaves no time to log an error, so the member
 /// warns in advance.
@@ -76,13 +77,14 @@ pub(crate) fn data_dir(config: &Config) -> bool {
     for name in names.iter().filter(|name| !DATA_DIR_ENTRIES.contains(&name.as_str())) {
         warn!(filename = name, "data-dir" = %path, "found invalid file under data directory");
     }
-    for dir in [data_dir.clone(), data_dir.join("member"), data_dir.join("member/snap")] {
+    let files = config.files();
+    for dir in [data_dir.clone(), files.member_dir(), files.snap_dir()] {
         if let Some(error) = OsDisk.mode(&dir).ok().and_then(|mode| permission_warning(&dir, mode))
         {
             warn!(error, "check file permission");
         }
     }
-    let is_member = names.iter().any(|name| name == "member");
+    let is_member = names.iter().any(|name| name == MEMBER);
     if is_member {
         info!("data-dir" = %path, "dir-type" = "member", "server has already been initialized");
     } else {
@@ -142,7 +144,7 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
         "data-dir" = %config.data_dir().display(),
         "wal-dir" = %wal_dir.display(),
         "wal-dir-dedicated" = %wal_dir.display(),
-        "member-dir" = %config.data_dir().join("member").display(),
+        "member-dir" = %config.files().member_dir().display(),
         "force-new-cluster" = config.force_new_cluster,
         "heartbeat-interval" = std_duration(Duration::from_millis(config.heartbeat_ms)),
         "election-timeout" = std_duration(Duration::from_millis(config.election_ms)),

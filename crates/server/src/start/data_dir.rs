@@ -12,7 +12,8 @@ use bytes::Bytes;
 use gotext::std_duration;
 use platform::Disk;
 pub(crate) use replica::boot::Loaded;
-use replica::boot::{self, Files, FirstStart, ForceError, Inspection, Opened, Start, State};
+use replica::boot::{self, FirstStart, ForceError, Inspection, Opened, Start, State};
+use replica::data_dir::DataDir;
 use tracing::{error, info, warn};
 use transport::Tls;
 
@@ -32,8 +33,7 @@ pub(crate) fn load<D: Disk>(
     tls: &Tls,
     start_mode: &Start,
 ) -> Result<Loaded<D>, LaunchError> {
-    let member_dir = config.data_dir().join("member");
-    let files = Files { disk: disk.clone(), member_dir, wal_dir: config.wal_dir() };
+    let files = DataDir::new(disk.clone(), &config.data_dir(), config.wal_dir.as_deref());
     let db_path = files.database_path();
     let to_launch_error = |err| launch_error(err, &db_path);
     let started_at = Instant::now();

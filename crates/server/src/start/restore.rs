@@ -8,6 +8,7 @@ use cluster::Version;
 use mvcc::watch::Hub;
 use platform::{Clock, Disk};
 use replica::boot::{Forced, Loaded, Start, Storage, check_pages};
+use replica::data_dir::StateFile;
 use replica::origin::{self, Origin};
 use replica::{Boot, LogWriter, Replica};
 use tracing::info;
@@ -106,7 +107,7 @@ pub(crate) fn restore<D: Disk>(
         Origin::establish(&files, &boot, loaded.began_empty, &applier).map_err(
             |err| match err {
                 origin::Error::Disk(source) => {
-                    LaunchError::disk("access", &files.origin_path(), source)
+                    LaunchError::disk("access", &files.state_path(StateFile::Origin), source)
                 }
                 origin::Error::Keys(_) | origin::Error::Backend(_) => {
                     LaunchError::database(&db, &err)

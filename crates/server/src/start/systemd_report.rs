@@ -56,7 +56,7 @@ impl StartReport {
     pub(crate) fn start(config: &Config, has_status: bool) -> Result<Self, LaunchError> {
         let Some(manager) = Manager::find() else { return Ok(Self::default()) };
         let (sender, stages) = mpsc::channel();
-        let snap_dir = config.data_dir().join("member/snap");
+        let snap_dir = config.files().snap_dir();
         let reporter = Reporter { manager, snap_dir, has_status };
         let thread = start_thread("systemd", move || reporter.run(&stages))?;
         Ok(Self(Arc::new(Mutex::new(Some(ReporterHandle { stages: sender, thread })))))

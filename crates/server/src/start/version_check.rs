@@ -5,7 +5,7 @@ use std::path::Path;
 use backend::Reader;
 use cluster::{Cluster, Version};
 use platform::Disk;
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use replica::invariants::{Directory, NewerVersion};
 use tracing::{error, info};
 
@@ -13,7 +13,7 @@ use crate::{ETCD_VERSION, LaunchError, VERSION};
 
 /// Rejects the files of a newer release, before anything can take them for corrupted. A database
 /// that another process has locked is left to [`check_database`] and [`check_cluster`].
-pub(crate) fn check_files<D: Disk>(files: &Files<D>) -> Result<(), LaunchError> {
+pub(crate) fn check_files<D: Disk>(files: &DataDir<D>) -> Result<(), LaunchError> {
     let db = files.database_path();
     let file = match bolt::open_read_only(&files.disk, &db) {
         Err(bolt::Error::Locked(_)) => return Ok(()),

@@ -18,7 +18,7 @@ use std::time::Duration;
 use apply::{Applier, DiskSpace};
 use parking_lot::Mutex;
 use platform::{Call, Clock, Layer, OsClock, OsDisk};
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use replica::{Ballast, DiskFullAction};
 use tracing::warn;
 
@@ -54,7 +54,7 @@ struct Inner {
 
 impl DiskGuard {
     pub(crate) fn new(
-        files: Files<OsDisk>,
+        files: DataDir<OsDisk>,
         max_wals: usize,
         request_timeout: Duration,
         clock: OsClock,

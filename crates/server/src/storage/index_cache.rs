@@ -11,7 +11,8 @@ use cluster::Cluster;
 use gotext::std_duration;
 use mvcc::SavedIndex;
 use platform::{Disk, OsDisk, fs};
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::{DataDir, StateFile};
 use replica::index_cache::{Error, IndexCache};
 use tracing::{info, warn};
 
@@ -37,7 +38,7 @@ impl ClosedDatabase {
 
 /// Uses up the cache. Returns `None` if startup must scan the database.
 pub(crate) fn load<D: Disk>(
-    files: &Files<OsDisk>,
+    files: &DataDir<OsDisk>,
     start_mode: &Start,
     cluster: &Cluster,
     committer: &mut Committer<D>,
@@ -47,7 +48,7 @@ pub(crate) fn load<D: Disk>(
     let result = modified(files).map_err(Error::from).and_then(|modified| {
         IndexCache::take(files, start_mode, cluster, &committer.view(), modified)
     });
-    let path = files.index_cache_path();
+    let path = files.state_path(StateFile::IndexCache);
     let path = path.display();
     match result {
         Ok(cache) => {
@@ -65,7 +66,7 @@ pub(crate) fn load<D: Disk>(
 /// Saves the cache on a thread of its own, so that a stalled disk cannot block the shutdown, which
 /// began at `stopping_since`.
 pub(crate) fn save(
-    files: Files<OsDisk>,
+    files: DataDir<OsDisk>,
     applier: Applier,
     mut database: ClosedDatabase,
     stopping_since: Instant,
@@ -73,7 +74,7 @@ pub(crate) fn save(
     const CONSEQUENCE: &str = "the next startup scans the database";
     let started_at = Instant::now();
     let deadline = stopping_since + SAVE_TIMEOUT;
-    let path = files.index_cache_path();
+    let path = files.state_path(StateFile::IndexCache);
     let path = path.display();
     let free_pages = database.free_pages.take();
     let (done, outcome) = mpsc::channel();
@@ -98,7 +99,7 @@ pub(crate) fn save(
 }
 
 /// The modification time of the database, in nanoseconds.
-fn modified(files: &Files<OsDisk>) -> io::Result<u64> {
+fn modified(files: &DataDir<OsDisk>) -> io::Result<u64> {
     let time = fs::metadata(files.database_path())?.modified()?;
     Ok(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64)
 }

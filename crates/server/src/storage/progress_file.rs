@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use platform::CreateMode as _;
 use platform::fs;
+use replica::data_dir::StateFile;
 use tracing::{debug, warn};
 
 use crate::Config;
@@ -29,7 +30,7 @@ impl ProgressFile {
     /// The bytes that count against `written=`. Only members with such a quota have this file.
     pub(crate) fn quota_usage(config: &Config) -> Self {
         Self {
-            path: config.data_dir().join("member/prefix-quotas"),
+            path: config.files().state_path(StateFile::QuotaUsage),
             content: "the written bytes of the quotas by prefix",
             consequence: "written= begins at zero on this member",
         }
@@ -38,7 +39,7 @@ impl ProgressFile {
     /// Only members with `--auto-free-retention` have this file.
     pub(crate) fn revision_ages(config: &Config) -> Self {
         Self {
-            path: config.data_dir().join("member/revision-ages"),
+            path: config.files().state_path(StateFile::RevisionAges),
             content: "the ages of revisions",
             consequence: "--auto-free-retention counts from this start",
         }
@@ -47,7 +48,7 @@ impl ProgressFile {
     /// This file exists only during a long pass of the scrub.
     pub(crate) fn scrub(config: &Config) -> Self {
         Self {
-            path: config.data_dir().join("member/scrub"),
+            path: config.files().state_path(StateFile::Scrub),
             content: "the position of the scrub",
             consequence: "its pass begins again",
         }

@@ -59,10 +59,7 @@ pub(crate) fn start<D: Disk>(
     let (queue, inputs) = mpsc::channel();
     let unguarded = MeteredDisk::new(SystemDisk::default(), disk.layer().clone());
     let thread = DiskThread {
-        local_snapshotter: Snapshotter::new(
-            unguarded,
-            &shared.config.data_dir().join("member/snap"),
-        ),
+        local_snapshotter: Snapshotter::new(unguarded, &shared.config.files().snap_dir()),
         postponed_snapshot: None,
         retention: Retention::default(),
         purge_at: shared.clock.monotonic() + PURGE_INTERVAL,

@@ -8,7 +8,8 @@ use std::time::Duration;
 use apply::{Applier, DefragSlots};
 use cluster::{Cluster, Member};
 use platform::{Layered, MemDisk};
-use replica::boot::{self, Files, FirstStart, Start};
+use replica::boot::{self, FirstStart, Start};
+use replica::data_dir::DataDir;
 use replica::lazy::{ApplyNotifications, DeferredCommit};
 use replica::origin::Origin;
 use replica::{LogWriter, Replica, TimeLimits};
@@ -224,14 +225,14 @@ impl Process {
     }
 }
 
-pub(super) fn files_on<D>(disk: D) -> Files<D> {
-    Files { disk, member_dir: "/data/member".into(), wal_dir: "/data/member/wal".into() }
+pub(super) fn files_on<D: platform::Disk>(disk: D) -> DataDir<D> {
+    DataDir::new(disk, "/data".as_ref(), None)
 }
 
 /// Runs the steps of [`boot`], with the identity in place of the flags.
 fn load(
     start: &Start,
-    files: &Files<GuardedDisk>,
+    files: &DataDir<GuardedDisk>,
     identity: &Identity,
     settings: &Settings,
 ) -> Result<boot::Loaded<GuardedDisk>, Exit> {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use apply::Input;
 use cluster::Cluster;
 use platform::Disk;
-use replica::boot::{Files, Start};
+use replica::boot::Start;
+use replica::data_dir::DataDir;
 use replica::index_cache::IndexCache;
 
 use super::boot::files_on;
@@ -50,7 +51,7 @@ impl Process {
 
 /// Returns the cache if startup accepts it. It must then equal the result of a scan.
 pub(super) fn take<D: Disk>(
-    files: &Files<D>,
+    files: &DataDir<D>,
     start: &Start,
     cluster: &Cluster,
     database: &backend::Reader,

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use platform::{Disk, File, Open};
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use replica::{DIR_MODE, FILE_MODE};
 
 use super::{Error, StandbyFiles};
@@ -27,7 +27,8 @@ impl<D: Disk> StandbyFiles<D> {
     /// # Errors
     /// If a failover would fail, or the disk fails.
     pub fn check_space(&self) -> Result<(), Error> {
-        let Files { disk, member_dir, wal_dir } = &self.0;
+        let DataDir { disk, path: data_dir, wal_dir } = &self.0;
+        let member_dir = &self.0.member_dir();
         let snap_dir = &self.0.snap_dir();
         let db = self.0.database_path();
         let file = disk.open(&db, Open::ReadWrite).map_err(|error| Error::Unwritable(db, error))?;
@@ -48,7 +49,7 @@ impl<D: Disk> StandbyFiles<D> {
         try_move(disk, wal_dir, wal_quarantine_parent)?;
         try_move(disk, snap_dir, member_dir)?;
         // Startup rejects a data directory that it cannot write to.
-        member_dir.parent().map_or(Ok(()), |data_dir| try_move(disk, data_dir, data_dir))
+        try_move(disk, data_dir, data_dir)
     }
 }
 

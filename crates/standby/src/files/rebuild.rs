@@ -4,7 +4,7 @@ use backend::Backend;
 use cluster::{Alarms, Cluster};
 use platform::{Disk, File, Open};
 use raft::HardState;
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use replica::{FILE_MODE, founding};
 use wal::Wal;
 
@@ -17,7 +17,7 @@ const _: () = assert!(REVISION_MAX <= mvcc::BUMPED_REVISION_MAX);
 
 /// Creates the same files as a restore of the `old` database.
 pub(super) fn source<D: Disk>(
-    files: &Files<D>,
+    files: &DataDir<D>,
     old: &D::File,
     plan: &Plan,
     options: wal::Options,
@@ -60,7 +60,7 @@ fn drop_alarms_of_others(source: u64, backend: &mut Backend) -> Result<(), Error
 /// Makes an empty database, and a WAL with nothing but the IDs. The member can then vote for the
 /// source, which sends it a snapshot.
 pub(super) fn follower<D: Disk>(
-    files: &Files<D>,
+    files: &DataDir<D>,
     node_id: u64,
     plan: &Plan,
     options: wal::Options,

@@ -5,20 +5,17 @@ use std::io;
 use std::time::Duration;
 
 use platform::Disk;
+use replica::data_dir::StateFile;
 
 use super::StandbyFiles;
 use crate::Announcement;
 use crate::succession::Successor;
 
-const ANNOUNCEMENT_FILE: &str = "move";
-const SUCCESSOR_FILE: &str = "successor";
-/// The file with the readings of two clocks at one moment, in seconds: the time since the Unix
-/// epoch, and since the start of the machine.
-const CLOCKS_FILE: &str = "standby-clocks";
 /// By how much two clocks may differ because their readings are rounded.
 const ROUNDING_TOLERANCE: Duration = Duration::from_secs(2);
 
-/// The contents of the file [`CLOCKS_FILE`].
+/// The readings of two clocks at one moment, which are stored in seconds: the time since the Unix
+/// epoch, and since the start of the machine.
 struct Clocks {
     time: Duration,
     uptime: Duration,
@@ -31,13 +28,13 @@ impl<D: Disk> StandbyFiles<D> {
     /// If the disk fails.
     pub fn note_announcement(&self, announcement: &Announcement) -> io::Result<()> {
         let json = serde_json::to_vec(announcement).expect("numbers and text can be written");
-        self.0.replace(&self.0.member_dir.join(ANNOUNCEMENT_FILE), &json)
+        self.0.replace(StateFile::Switchover, &json)
     }
 
     /// The announcement that was [recorded](Self::note_announcement) for this cluster, or else the
     /// default.
     pub fn announcement(&self, cluster_id: u64) -> Announcement {
-        let bytes = self.0.read(&self.0.member_dir.join(ANNOUNCEMENT_FILE)).ok().flatten();
+        let bytes = self.0.read(StateFile::Switchover).ok().flatten();
         let stored = bytes.and_then(|bytes| serde_json::from_slice::<Announcement>(&bytes).ok());
         stored.filter(|announcement| announcement.cluster_id == cluster_id).unwrap_or_default()
     }
@@ -49,12 +46,12 @@ impl<D: Disk> StandbyFiles<D> {
     /// If the disk fails.
     pub fn note_successor(&self, successor: Option<&Successor>) -> io::Result<()> {
         let json = serde_json::to_vec(&successor).expect("numbers and text can be written");
-        self.0.replace(&self.0.member_dir.join(SUCCESSOR_FILE), &json)
+        self.0.replace(StateFile::Successor, &json)
     }
 
     /// The successor that was [recorded](Self::note_successor) for this cluster, if it can be read.
     pub fn successor(&self, cluster_id: u64) -> Option<Successor> {
-        let bytes = self.0.read(&self.0.member_dir.join(SUCCESSOR_FILE)).ok()??;
+        let bytes = self.0.read(StateFile::Successor).ok()??;
         let successor: Successor = serde_json::from_slice(&bytes).ok()?;
         (successor.old_cluster_id == cluster_id).then_some(successor)
     }
@@ -66,7 +63,7 @@ impl<D: Disk> StandbyFiles<D> {
     /// If the disk fails.
     pub fn note_clocks(&self, time: Duration, uptime: Duration) -> io::Result<()> {
         let text = format!("{} {}", time.as_secs(), uptime.as_secs());
-        self.0.replace(&self.0.member_dir.join(CLOCKS_FILE), text.as_bytes())
+        self.0.replace(StateFile::Clocks, text.as_bytes())
     }
 
     /// The age of the data that an earlier run has left. It is unknown if the wall clock has
@@ -83,7 +80,7 @@ impl<D: Disk> StandbyFiles<D> {
     }
 
     fn clocks(&self) -> Option<Clocks> {
-        let bytes = self.0.read(&self.0.member_dir.join(CLOCKS_FILE)).ok()??;
+        let bytes = self.0.read(StateFile::Clocks).ok()??;
         let (time, uptime) = str::from_utf8(&bytes).ok()?.split_once(' ')?;
         let seconds = |text: &str| text.parse().ok().map(Duration::from_secs);
         Some(Clocks { time: seconds(time)?, uptime: seconds(uptime)? })
@@ -93,7 +90,7 @@ impl<D: Disk> StandbyFiles<D> {
 #[cfg(test)]
 mod tests {
     use platform::MemDisk;
-    use replica::boot::Files;
+    use replica::data_dir::DataDir;
 
     use super::*;
 
@@ -101,8 +98,7 @@ mod tests {
     fn the_age_is_unknown_if_the_wall_clock_was_set_back() {
         let disk = MemDisk::new();
         disk.create_dir_all("/member".as_ref(), 0o700).expect("a folder");
-        let files =
-            StandbyFiles(Files { disk, member_dir: "/member".into(), wal_dir: "/wal".into() });
+        let files = StandbyFiles(DataDir::new(disk, "/".as_ref(), Some("/wal".as_ref())));
         let seconds = Duration::from_secs;
         assert_eq!(files.age(seconds(5000), seconds(100)), None);
         files.note_clocks(seconds(5000), seconds(100)).expect("a note");

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use platform::{Disk, File, MemDisk, MemFile, Open};
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use standby::StandbyFiles;
 
 const MB: u64 = 1_000_000;
@@ -97,7 +97,7 @@ fn each_disk_is_checked_and_keeps_no_trace_of_that() {
         };
         let before = names();
         let disk = Mounted { disk: memory.clone(), point, free_bytes: free * MB, is_writable };
-        let files = Files { disk, member_dir: "/data/member".into(), wal_dir: wal_dir.into() };
+        let files = DataDir::new(disk, "/data".as_ref(), Some(wal_dir.as_ref()));
         let found = StandbyFiles(files).check_space().err().map(|error| error.to_string());
         assert_eq!(found.is_some(), rejection.is_some(), "{point}, {free} MB: {found:?}");
         assert!(found.unwrap_or_default().contains(rejection.unwrap_or_default()), "{rejection:?}");

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use platform::{Disk, Open};
-use replica::boot::Files;
+use replica::data_dir::DataDir;
 use tracing::{info, warn};
 
 use crate::LaunchError;
@@ -21,7 +21,7 @@ const LOCK_WARNING_THRESHOLD: Duration = Duration::from_secs(1);
 const WAL_RETRIES_MAX: u32 = 40;
 
 /// Locks the WAL if no other process has locked it or the database. It changes no file.
-pub(crate) fn try_lock<D: Disk>(files: &Files<D>) -> Result<wal::Lock<D::File>, LaunchError> {
+pub(crate) fn try_lock<D: Disk>(files: &DataDir<D>) -> Result<wal::Lock<D::File>, LaunchError> {
     // The database comes first: an etcd that has it would exit if it found the WAL locked.
     let _database = match bolt::open_locked(&files.disk, &files.database_path(), Open::ReadWrite) {
         Err(err @ bolt::Error::Locked(_)) => return Err(backend::Error::Bolt(err).into()),

@@ -5,21 +5,20 @@ use std::path::{Path, PathBuf};
 
 use platform::Disk;
 
-use super::{Files, JOURNAL};
+use super::{DataDir, StateFile};
 
 /// A directory with data, and its quarantine directory.
-#[derive(Debug)]
-pub struct DataDir {
+struct Quarantined {
     path: PathBuf,
     /// The quarantine directory, on the same file system.
-    pub quarantine_dir: PathBuf,
+    quarantine_dir: PathBuf,
 }
 
-impl<D: Disk> Files<D> {
+impl<D: Disk> DataDir<D> {
     /// Moves the WAL, the database and the snapshots into a directory with this name. Their own
     /// directories stay, because they may be mount points.
     pub fn move_data(&self, quarantine_name: &str) -> io::Result<()> {
-        for DataDir { path: dir, quarantine_dir } in self.data_dirs(quarantine_name) {
+        for Quarantined { path: dir, quarantine_dir } in self.data_dirs(quarantine_name) {
             let names = self.data_file_names(&dir)?;
             if names.is_empty() {
                 continue;
@@ -34,12 +33,15 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Like [`Files::move_data`], with the journal.
+    /// Like [`DataDir::move_data`], with the journal.
     pub fn quarantine_all(&self, name: &str) -> io::Result<()> {
         self.move_data(name)?;
-        let quarantine_dir = self.member_dir.join(name);
-        if self.disk.exists(&self.journal_path())? {
-            self.disk.rename(&self.journal_path(), &quarantine_dir.join(JOURNAL))?;
+        let quarantine_dir = self.member_dir().join(name);
+        if self.disk.exists(&self.state_path(StateFile::Journal))? {
+            self.disk.rename(
+                &self.state_path(StateFile::Journal),
+                &quarantine_dir.join(StateFile::Journal.name()),
+            )?;
         }
         // An earlier attempt may have ended between its last rename and the fsyncs.
         for dir in self.data_dirs(name) {
@@ -47,7 +49,7 @@ impl<D: Disk> Files<D> {
             self.disk.sync_dir_if_possible(&dir.path)?;
         }
         self.disk.sync_dir_if_possible(&quarantine_dir)?;
-        self.disk.sync_dir_if_possible(&self.member_dir)
+        self.disk.sync_dir_if_possible(&self.member_dir())
     }
 
     /// Deletes the WAL, the database and the snapshots.
@@ -63,6 +65,21 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
+    /// Deletes the quarantine directories with this name.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn discard_quarantine(&self, name: &str) -> io::Result<()> {
+        self.data_dirs(name)
+            .iter()
+            .try_for_each(|dir| self.disk.remove_dir_all(&dir.quarantine_dir))
+    }
+
+    /// Where the database is in the quarantine directory with this name.
+    pub fn quarantined_database_path(&self, name: &str) -> PathBuf {
+        self.snap_data_dir(name).quarantine_dir.join("db")
+    }
+
     fn data_file_names(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = if self.disk.exists(dir)? { self.disk.list(dir)? } else { Vec::new() };
         names.retain(|name| {
@@ -71,24 +88,24 @@ impl<D: Disk> Files<D> {
         Ok(names)
     }
 
-    pub fn data_dirs(&self, quarantine_name: &str) -> [DataDir; 2] {
+    fn data_dirs(&self, quarantine_name: &str) -> [Quarantined; 2] {
         [self.wal_data_dir(quarantine_name), self.snap_data_dir(quarantine_name)]
     }
 
-    fn wal_data_dir(&self, quarantine_name: &str) -> DataDir {
-        let is_inside = self.wal_dir.starts_with(&self.member_dir);
+    fn wal_data_dir(&self, quarantine_name: &str) -> Quarantined {
+        let is_inside = self.wal_dir.starts_with(&self.member_dir());
         let quarantine_dir = if is_inside {
-            self.member_dir.join(quarantine_name).join("wal")
+            self.member_dir().join(quarantine_name).join("wal")
         } else {
             self.wal_dir.join(quarantine_name)
         };
-        DataDir { path: self.wal_dir.clone(), quarantine_dir }
+        Quarantined { path: self.wal_dir.clone(), quarantine_dir }
     }
 
-    pub fn snap_data_dir(&self, quarantine_name: &str) -> DataDir {
-        DataDir {
+    fn snap_data_dir(&self, quarantine_name: &str) -> Quarantined {
+        Quarantined {
             path: self.snap_dir(),
-            quarantine_dir: self.member_dir.join(quarantine_name).join("snap"),
+            quarantine_dir: self.member_dir().join(quarantine_name).join("snap"),
         }
     }
 }
