@@ -267,10 +267,8 @@ fn for_each_key(path: &Path, mut add: impl FnMut(&str) -> Result) -> Result {
     if bytes.len() as u64 > KEY_FILE_BYTES_MAX {
         return Err(rejection(format!("{path:?} is too large for a file of keys")));
     }
-    // Keys are ASCII, so this also reads UTF-16, which PowerShell writes, and drops a byte order
-    // mark.
     let text =
-        String::from_iter(bytes.into_iter().filter(|byte| (1..128).contains(byte)).map(char::from));
+        stdio::encoding::decode(&bytes).map_err(|error| rejection(format!("{path:?}: {error}")))?;
     let mut count = 0;
     for (number, line) in (1..).zip(text.lines()) {
         let key = line.split('#').next().unwrap_or_default().trim();

@@ -4,10 +4,10 @@
 
 use std::io::{self, BufRead, BufReader, Read, Stdin};
 
+use encoding_rs::{Encoding, UTF_8};
+
 use crate::exit::{ERROR, Exit, INVALID_INPUT};
 use crate::output;
-
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The refusal of input that has not been read to its end. It has the exit code and the beginning
 /// of the client's own refusal.
@@ -28,8 +28,7 @@ pub(crate) fn value(send_bytes_max: usize) -> Result<Vec<u8>, Exit> {
         Ok(_) => {}
         Err(_) => value.clear(),
     }
-    let marks = [UTF8_MARK, b"\xff\xfe", b"\xfe\xff"];
-    if marks.iter().any(|mark| value.starts_with(mark)) {
+    if Encoding::for_bom(&value).is_some() {
         output::stderr(
             "Warning: the value begins with a byte order mark, which is stored with it; if it is text, save it as UTF-8 without one\n",
         );
@@ -67,13 +66,14 @@ impl Lines {
             return Err(too_large(self.send_bytes_max));
         }
         self.number += 1;
-        if self.number == 1 {
-            if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..] = line[..] {
-                let message = "the input is UTF-16 or binary; save it as UTF-8";
+        // Lines are not decoded, since keys and values may have any bytes. But no command begins
+        // with NUL, as a line of UTF-16 or UTF-32 does within its first two bytes.
+        match Encoding::for_bom(&line).filter(|_| self.number == 1) {
+            Some((encoding, mark_len)) if encoding == UTF_8 => drop(line.drain(..mark_len)),
+            None if !line.iter().take(2).any(|byte| *byte == 0) => {}
+            _ => {
+                let message = "the input is UTF-16, UTF-32 or binary; save it as UTF-8";
                 return Err(Exit::new(INVALID_INPUT, message));
-            }
-            if line.starts_with(UTF8_MARK) {
-                line.drain(..UTF8_MARK.len());
             }
         }
         Ok(is_complete.then_some(line))

@@ -4,6 +4,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use gotext::pem;
 use platform::Inode;
 use platform::fs::{self, File, Metadata, Stat as _};
 
@@ -164,9 +165,7 @@ fn too_large(path: &Path, bytes_max: u64) -> Error {
 /// The error for a file that should be PEM, if it is in another format that tools often write.
 pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
     match contents {
-        // An ASN.1 SEQUENCE. With a one-byte length, its first element must be a SEQUENCE or an
-        // INTEGER.
-        [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..] => Some(Error::content(
+        _ if is_der(contents) => Some(Error::content(
             path,
             format!(
                 "tls: the file is binary (DER, PKCS #7 or PKCS #12), not PEM; convert it with `openssl x509 -inform DER {0}`, \
@@ -174,7 +173,7 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
                 openssl_files(path)
             ),
         )),
-        _ if gotext::pem::blocks(contents).any(|block| block.label == "PKCS7") => {
+        _ if pem::blocks(contents).any(|block| block.label == "PKCS7") => {
             Some(Error::content(
                 path,
                 format!(
@@ -187,23 +186,24 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
     }
 }
 
-/// The error for a file in UTF-16, which Windows PowerShell writes by default.
+/// Whether a file begins with an ASN.1 SEQUENCE. With a one-byte length, its first element must be
+/// a SEQUENCE or an INTEGER.
+fn is_der(contents: &[u8]) -> bool {
+    matches!(contents, [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..])
+}
+
+/// The error for a file that has no PEM block because it is not ASCII, such as the UTF-16 that
+/// Windows PowerShell writes by default. Text around the blocks may have any encoding, as in Go.
 pub(crate) fn wrong_encoding(path: &Path, contents: &[u8]) -> Option<Error> {
-    matches!(
-        contents,
-        [0xff, 0xfe, ..]
-            | [0xfe, 0xff, ..]
-            | [1..=127, 0, 1..=127, 0, ..]
-            | [0, 1..=127, 0, 1..=127, ..]
-    )
-    .then(|| {
-        let text = format!(
-            "tls: the file is encoded in UTF-16, but PEM must be ASCII; convert it with \
-             `(umask 077; iconv -f UTF-16 -t UTF-8 {0} > {0}.pem)`",
-            shell::path(path)
-        );
-        Error::content(path, text)
-    })
+    if !contents.contains(&0) || is_der(contents) || pem::blocks(contents).next().is_some() {
+        return None;
+    }
+    let text = format!(
+        "tls: the file's encoding is not UTF-8; save it as UTF-8. If it is UTF-16, convert it with \
+         `(umask 077; iconv -f UTF-16 -t UTF-8 {0} > {0}.pem)`",
+        shell::path(path)
+    );
+    Some(Error::content(path, text))
 }
 
 fn openssl_files(path: &Path) -> String {

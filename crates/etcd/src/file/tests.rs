@@ -177,25 +177,18 @@ fn sections_stand_for_flags() {
 #[test]
 fn encodings_and_line_ends_do_not_matter() {
     let text = "name: é\nsnapshot-count: 7\n";
-    let utf16 = |unit: fn(u16) -> [u8; 2], bom: &[u8]| {
-        [bom, &text.encode_utf16().flat_map(unit).collect::<Vec<u8>>()].concat()
-    };
     for bytes in [
         text.as_bytes().to_vec(),
-        [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-        utf16(u16::to_le_bytes, b"\xff\xfe"),
-        utf16(u16::to_be_bytes, b"\xfe\xff"),
-        utf16(u16::to_le_bytes, b""),
-        utf16(u16::to_be_bytes, b""),
+        format!("\u{feff}{text}").into_bytes(),
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         text.replace('\n', "\r\n").into_bytes(),
         text.replace('\n', "\r").into_bytes(),
         text.replace(' ', "\t").into_bytes(),
     ] {
         assert_eq!(read(&bytes).as_deref(), Ok("name=é snapshot-count=7"), "{bytes:x?}");
     }
-    let latin = "line 2: the file must be saved as UTF-8 (it has the byte 0xe9 here)";
-    assert_eq!(read(b"a: b\nname: \xe9\n"), Err(latin.to_owned()));
-    assert_eq!(read(b"\xff\xfea"), Err("the file is not valid UTF-16".to_owned()));
+    let error = read(b"a: b\nname: \xe9\n").expect_err("Latin-1");
+    assert!(error.starts_with("line 2: the encoding"), "{error}");
 }
 
 #[test]

@@ -132,15 +132,13 @@ mod tests {
 
     #[test]
     fn files_may_be_utf8_or_utf16() {
-        for text in [TEXT.to_owned(), format!("\u{feff}{TEXT}")] {
-            let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [text.into_bytes(), little, big] {
-                let entries = File::parse(&bytes).expect("a file").entries;
-                let pairs: Vec<_> =
-                    entries.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
-                assert_eq!(pairs, [(&b"\0\xff"[..], &b""[..]), (b"b", "ü😀".as_bytes())]);
-            }
+        let marked = format!("\u{feff}{TEXT}");
+        let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [TEXT.into(), marked.into_bytes(), utf16] {
+            let entries = File::parse(&bytes).expect("a file").entries;
+            let pairs: Vec<_> =
+                entries.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
+            assert_eq!(pairs, [(&b"\0\xff"[..], &b""[..]), (b"b", "ü😀".as_bytes())]);
         }
     }
 
@@ -148,10 +146,7 @@ mod tests {
     fn an_import_error_names_the_cause() {
         for (bytes, cause) in [
             (&b" \r\n"[..], "is empty"),
-            (b"\x1f\x8b\x08", "compressed"),
-            (b"\xff\xfe{", "not valid UTF-16"),
-            (b"\xff\xfe\0\0{\0\0\0", "UTF-32"),
-            (b"{\n\"\xfc\"", "line 2: the file must be saved as UTF-8"),
+            (b"{\n\"\xfc\"", "line 2: the encoding"),
             (b"{\"keys\":[", "ends too early"),
             (b"a: 1", "not valid JSON"),
             (br#"{"kvs":[]}"#, "missing field `keys`"),

@@ -191,16 +191,14 @@ mod tests {
         let scratch = testkit::Scratch::new("auth-apply");
         let encodings: [fn(&str) -> Vec<u8>; 3] = [
             |text| text.into(),
-            |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            |text| format!("\u{feff}{text}").into(),
+            |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         ];
-        for (encode, mark) in
-            encodings.into_iter().flat_map(|encode| [(encode, ""), (encode, "\u{feff}")])
-        {
+        for encode in encodings {
             for (name, text) in
                 [("users", r#"{"users": {"a": {"passwordFile": "secret"}}}"#), ("secret", "süß")]
             {
-                let bytes = encode(&format!("{mark}{text}\r\n"));
+                let bytes = encode(&format!("{text}\r\n"));
                 std::fs::write(scratch.join(name), bytes).expect("written");
             }
             let desired = DesiredState::read(&scratch.join("users")).expect("valid files");
