@@ -59,7 +59,9 @@ impl Value {
     pub(crate) fn duration(&self) -> Option<Duration> {
         match self {
             Self::Int(millis) => u64::try_from(*millis).ok().map(Duration::from_millis),
-            Self::Text(text) => parse_duration(text),
+            Self::Text(text) => {
+                u64::try_from(gotext::parse_duration(text).ok()?).ok().map(Duration::from_nanos)
+            }
             Self::Unit | Self::Bool(_) => None,
         }
     }
@@ -188,35 +190,6 @@ fn parse_value(text: &str) -> Option<(Value, &str)> {
         number => Value::Int(number.parse().ok()?),
     };
     Some((value, rest))
-}
-
-/// Parses a duration as Go writes it: numbers with units, like `1m30s` or `1.5h`.
-fn parse_duration(mut text: &str) -> Option<Duration> {
-    const UNITS: [(&str, f64); 7] = [
-        ("ns", 1e-9),
-        ("us", 1e-6),
-        ("µs", 1e-6),
-        ("ms", 1e-3),
-        ("s", 1.0),
-        ("m", 60.0),
-        ("h", 3600.0),
-    ];
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    if text.is_empty() {
-        return None;
-    }
-    let mut seconds = 0.0;
-    while !text.is_empty() {
-        let len = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-        let (number, tail) = text.split_at(len);
-        let (unit, rest) =
-            UNITS.iter().find_map(|(name, unit)| Some((*unit, tail.strip_prefix(name)?)))?;
-        seconds += number.parse::<f64>().ok()? * unit;
-        text = rest;
-    }
-    Duration::try_from_secs_f64(seconds).ok()
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use super::Finding;
 /// ranks.
 const RANKS: &[&[&str]] = &[
     &["platform"],
-    &["failpoints", "gotext", "hotspots", "known-bugs", "shell", "stdio", "urls"],
-    &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
+    &["gotext", "hotspots", "known-bugs", "shell", "stdio", "urls"],
+    &["api", "cobra", "dial", "failpoints", "http2", "raft", "settings", "x509"],
     &["bolt", "daemon", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend"],
     &["auth"],

@@ -94,6 +94,7 @@ fn durations_parse_as_in_go() {
         ("1.2.3s", None),
     ];
     for (text, millis) in cases {
-        assert_eq!(parse_duration(text), millis.map(Duration::from_millis), "{text}");
+        let duration = Value::Text(text.to_owned()).duration();
+        assert_eq!(duration, millis.map(Duration::from_millis), "{text}");
     }
 }

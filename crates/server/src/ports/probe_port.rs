@@ -1,7 +1,7 @@
 //! Serves probes on the metrics ports while a member with `--join` is in startup recovery. That can
 //! take arbitrarily long, and a failing liveness probe would get the process killed.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -18,7 +18,9 @@ const IO_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many requests are handled concurrently, each on a thread.
 const CONNECTIONS_MAX: usize = 16;
 /// How much of a request is read.
-const REQUEST_BYTES_MAX: u64 = 8 << 10;
+const REQUEST_BYTES_MAX: usize = 8 << 10;
+/// How many headers a request may have.
+const HEADERS_MAX: usize = 100;
 
 /// The URLs of `--listen-metrics-urls` without TLS. They are served until this is dropped.
 #[derive(Debug)]
@@ -64,17 +66,29 @@ impl Drop for ProbePort {
 fn respond(mut stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
-    let lines = BufReader::new(stream.take(REQUEST_BYTES_MAX)).lines();
-    // Closing a socket with unread bytes would reset the connection, so all headers are read.
-    let head = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
-    let head = head.collect::<io::Result<Vec<_>>>()?;
-    let path = head.first().and_then(|line| line.split([' ', '?']).nth(1));
-    let (status, body) = match path {
-        Some("/livez") => ("200 OK", "ok\n"),
+    let (status, body) = match read_path(stream)?.as_str() {
+        "/livez" => ("200 OK", "ok\n"),
         _ => ("503 Service Unavailable", "this member waits to join or to heal; see its log\n"),
     };
     let length = body.len();
     let headers =
         format!("Content-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close");
     stream.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes())
+}
+
+/// Returns the path of a request, without the query. It reads all headers, since closing a socket
+/// with unread bytes would reset the connection.
+fn read_path(mut stream: impl Read) -> io::Result<String> {
+    let mut bytes = [0; REQUEST_BYTES_MAX];
+    let mut len = 0;
+    loop {
+        let read = stream.read(&mut bytes[len..])?;
+        len += read;
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut request = httparse::Request::new(&mut headers);
+        if request.parse(&bytes[..len]) != Ok(httparse::Status::Partial) || read == 0 {
+            let path = request.path.and_then(|target| target.split('?').next());
+            return Ok(path.unwrap_or_default().to_owned());
+        }
+    }
 }
