@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use client::{Code, EtcdError};
 use futures_util::FutureExt;
+use platform::Throttle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -142,7 +143,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
     let mut backoff = Backoff::up_to(Duration::from_secs(2));
     let mut history = SessionHistory::default();
     let mut pending_snapshot = None;
-    let mut mismatch_logged_at: Option<Instant> = None;
+    let mut mismatch_throttle = Throttle::new(MISMATCH_LOG_INTERVAL);
     loop {
         let start_session = async {
             backoff.wait().await;
@@ -159,7 +160,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
         let error = match start {
             Ok(start) => {
                 history.discontinuity = None;
-                mismatch_logged_at = None;
+                mismatch_throttle.reset();
                 match Box::pin(run_session(
                     context,
                     start,
@@ -189,12 +190,10 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             {
                 return Err(error);
             }
-            Error::OtherCluster(_)
-                if mismatch_logged_at
-                    .is_some_and(|logged_at| logged_at.elapsed() < MISMATCH_LOG_INTERVAL) => {}
             Error::OtherCluster(_) => {
-                mismatch_logged_at = Some(Instant::now());
-                error!(%error, "the backup has stopped");
+                if mismatch_throttle.is_due(Instant::now()) {
+                    error!(%error, "the backup has stopped");
+                }
             }
             error => warn!(%error, "cannot follow the cluster; trying again"),
         }

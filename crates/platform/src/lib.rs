@@ -42,6 +42,7 @@ mod size;
 mod socket;
 mod startup;
 mod system;
+mod throttle;
 mod usage;
 mod write_behind;
 mod yielder;
@@ -81,6 +82,8 @@ pub use socket::limit_unsent;
 pub use socket::{set_ping_timeout, set_tcp_options};
 pub use startup::{set_up_process, user_command};
 pub use system::{go_target, is_linux, is_unix, random};
+#[doc(hidden)]
+pub use throttle::Throttle;
 pub use usage::Usage;
 pub use write_behind::WriteBehind;
 pub use yielder::Yielder;

@@ -66,7 +66,7 @@ pub(crate) struct Observer {
     slow_requests: SlowRequests,
     slow_steps: SlowSteps,
     activity: Recorder,
-    warned_at: rejections::WarnedAt,
+    throttles: rejections::Throttles,
     no_space_notify: Arc<Notify>,
     /// Where the latest request that waits for consensus is, with its call.
     last_location: Option<(CallKey, RequestLocation)>,
@@ -89,7 +89,7 @@ impl Observer {
             slow_requests: SlowRequests::new(&link.state, &link.metrics),
             slow_steps: SlowSteps::default(),
             activity: Recorder::new(&link.activity, &link.state, u64::from(reactor)),
-            warned_at: rejections::WarnedAt::new(),
+            throttles: rejections::Throttles::new(),
             no_space_notify: Arc::clone(&link.state.no_space_notify),
             last_location: None,
         }

@@ -18,6 +18,7 @@ use api::{Code, Status};
 use bytes::Bytes;
 use http2::Account;
 use parking_lot::Mutex;
+use platform::Throttle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
@@ -50,7 +51,7 @@ pub struct RangeMemory {
     spare_budget: Arc<Semaphore>,
     /// The same for the spare memory of range streams.
     stream_budget: Arc<Semaphore>,
-    last_warned_at: Arc<Mutex<Option<Instant>>>,
+    warning_throttle: Arc<Mutex<Throttle<Instant>>>,
 }
 
 /// The part of the [`RangeMemory`] that one range holds.
@@ -83,7 +84,8 @@ impl RangeMemory {
             [bytes, bytes / SPARE_BUDGET_DIVISOR, bytes / STREAM_BUDGET_DIVISOR]
                 .map(Semaphore::new)
                 .map(Arc::new);
-        Self { main_budget, bytes, spare_budget, stream_budget, last_warned_at: Arc::default() }
+        let warning_throttle = Arc::new(Mutex::new(Throttle::new(WARNING_INTERVAL)));
+        Self { main_budget, bytes, spare_budget, stream_budget, warning_throttle }
     }
 
     /// Checks that a response of this size can ever fit.
@@ -154,9 +156,7 @@ impl RangeMemory {
     }
 
     fn warn(&self) {
-        let mut last = self.last_warned_at.lock();
-        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-            *last = Some(Instant::now());
+        if self.warning_throttle.lock().is_due(Instant::now()) {
             tracing::warn!(
                 "bytes-for-ranges" = self.bytes,
                 "large ranges wait until clients have read earlier ones, to stay within the memory limit; \

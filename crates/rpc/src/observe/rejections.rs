@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::Error;
+use platform::Throttle;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::Observer;
@@ -12,16 +14,15 @@ use super::Observer;
 /// The shortest time between two warnings of a reactor with the same cause.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// When each cause was last logged.
-pub(super) type WarnedAt = BTreeMap<&'static str, tokio::time::Instant>;
+/// The throttle of each cause.
+pub(super) type Throttles = BTreeMap<&'static str, Throttle<Instant>>;
 
 impl Observer {
     /// Returns `error`. If that is "too many requests", the log names its cause.
     #[cold]
     pub(crate) fn log_overload(&mut self, error: Error, cause: &'static str) -> Error {
-        let is_due = self.warned_at.get(cause).is_none_or(|at| self.now >= *at + WARNING_INTERVAL);
-        if error == Error::TooManyRequests && is_due {
-            self.warned_at.insert(cause, self.now);
+        let throttle = self.throttles.entry(cause).or_insert(Throttle::new(WARNING_INTERVAL));
+        if error == Error::TooManyRequests && throttle.is_due(self.now) {
             warn!(
                 cause,
                 "refused calls as too many requests; check the disks and the links of the members, and find the busiest client with etcdctl top"

@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::etcdserverpb::AlarmType;
 use apply::{DefragState, SlotAnswer};
 use cluster::hex;
+use platform::Throttle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
@@ -39,8 +40,8 @@ pub(crate) async fn run(
     local_defrag_state: watch::Receiver<DefragState>,
 ) {
     let state = &requests.state;
-    let mut prefixes = PrefixRejections::default();
-    let mut warned_at: BTreeMap<u64, Instant> = BTreeMap::new();
+    let mut prefixes = PrefixRejections::new();
+    let mut throttles = BTreeMap::new();
     loop {
         tokio::select! {
             () = state.space_refusal() => {}
@@ -57,9 +58,11 @@ pub(crate) async fn run(
         if ids.is_empty() && !has_prefix_rejection && !state.has_leader() {
             ids.push(state.member_id);
         }
-        warned_at.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
-        ids.retain(|id| !warned_at.contains_key(id));
         for id in ids {
+            let throttle = throttles.entry(id).or_insert(Throttle::new(WARNING_INTERVAL));
+            if !throttle.is_due(Instant::now()) {
+                continue;
+            }
             let cause = if id != state.member_id {
                 query_cause(&requests, id).await
             } else if local_defrag_state.borrow().disk_limit == Some(0) {
@@ -68,7 +71,6 @@ pub(crate) async fn run(
                 Cause::Database
             };
             warn_about_member(&requests, id, cause);
-            warned_at.insert(id, Instant::now());
         }
         sleep(SEARCH_INTERVAL).await;
     }
@@ -112,21 +114,25 @@ fn name_of(requests: &PeerRequests, id: u64) -> String {
 }
 
 /// Finds the prefixes whose quotas have rejected writes.
-#[derive(Default)]
 struct PrefixRejections {
     /// The rejection count of each prefix at the last search.
     counts: BTreeMap<String, u64>,
     /// The prefixes for the next warning.
     unreported: BTreeSet<String>,
-    warned_at: Option<Instant>,
+    throttle: Throttle<Instant>,
 }
 
 impl PrefixRejections {
+    fn new() -> Self {
+        let throttle = Throttle::new(WARNING_INTERVAL);
+        Self { counts: BTreeMap::new(), unreported: BTreeSet::new(), throttle }
+    }
+
     /// Waits until a deferred warning is due. If it were logged at the next rejection, it would
     /// appear to explain that one.
     async fn until_warning_is_due(&self) {
-        match self.warned_at {
-            Some(at) if !self.unreported.is_empty() => sleep_until(at + WARNING_INTERVAL).await,
+        match self.throttle.due_at() {
+            Some(at) if !self.unreported.is_empty() => sleep_until(at).await,
             _ => std::future::pending().await,
         }
     }
@@ -146,8 +152,7 @@ impl PrefixRejections {
         if self.unreported.is_empty() {
             return false;
         }
-        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            self.warned_at = Some(Instant::now());
+        if self.throttle.is_due(Instant::now()) {
             let prefixes = std::mem::take(&mut self.unreported);
             let listed_prefixes: Vec<&str> =
                 prefixes.iter().take(PREFIXES_MAX).map(String::as_str).collect();

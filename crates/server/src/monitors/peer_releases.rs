@@ -11,6 +11,7 @@ use std::time::Duration;
 use cluster::releases::{Compatibility, Condition};
 use cluster::{Cluster, Contact, Member, PeerRelease};
 use metrics::Metrics;
+use platform::Throttle;
 use prometheus::{IntGauge, IntGaugeVec, Opts};
 use rpc::State;
 use tokio::task::JoinSet;
@@ -105,7 +106,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let mut usage = FeatureUsage::default();
     let mut compatibilities: BTreeMap<u64, Compatibility> = BTreeMap::new();
     let mut gauges = None;
-    let mut log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
+    let mut log_throttle = Throttle::starting_at(Instant::now(), LOG_REPEAT_INTERVAL);
     loop {
         let pending_refresh = state.peer_releases().pending_renewal();
         let refresh_all = pending_refresh.is_some();
@@ -125,7 +126,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
 
         // A member that does not respond keeps its last known release.
         let previous_releases = state.peer_releases().known();
-        let should_log_again = Instant::now() >= log_again_at;
+        let should_log_again = log_throttle.is_due(Instant::now());
         let conditions_met = usage.conditions(state, &cluster);
         let previous_compatibilities = std::mem::take(&mut compatibilities);
         let mut releases = BTreeMap::new();
@@ -152,11 +153,9 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         }
         state.peer_releases().publish(releases, pending_refresh);
 
-        if should_log_again {
-            log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
-        }
         let all_responded = connections.keys().all(|id| responded.contains_key(id));
-        let wake_at = if all_responded { log_again_at } else { Instant::now() + RETRY_INTERVAL };
+        let wake_at = log_throttle.due_at().filter(|_| all_responded);
+        let wake_at = wake_at.unwrap_or_else(|| Instant::now() + RETRY_INTERVAL);
         let _ = timeout_at(wake_at, state.peer_releases().notified()).await;
     }
 }

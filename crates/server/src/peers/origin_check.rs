@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cluster::hex;
 use parking_lot::Mutex;
+use platform::Throttle;
 use replica::origin::Origin;
 use tracing::error;
 
@@ -17,12 +18,13 @@ pub(crate) struct OriginCheck {
     origin: Origin,
     /// The handshake of a member without self-healing, which never changes.
     plain_introduction: Bytes,
-    logged_at: Mutex<Option<Instant>>,
+    log_throttle: Mutex<Throttle<Instant>>,
 }
 
 impl OriginCheck {
     pub(crate) fn new(origin: Origin) -> Self {
-        Self { origin, plain_introduction: origin.introduction(&[]), logged_at: Mutex::default() }
+        let log_throttle = Mutex::new(Throttle::new(LOG_INTERVAL));
+        Self { origin, plain_introduction: origin.introduction(&[]), log_throttle }
     }
 
     /// The handshake, which includes the `history` of self-healing.
@@ -36,9 +38,7 @@ impl OriginCheck {
     /// Whether Raft may receive the messages of the member `from`, which has sent this handshake.
     pub(crate) fn admits(&self, local_id: u64, from: u64, introduction: &[u8]) -> bool {
         let Some(remote) = self.origin.conflict(introduction) else { return true };
-        let mut logged_at = self.logged_at.lock();
-        if logged_at.is_none_or(|time| time.elapsed() >= LOG_INTERVAL) {
-            *logged_at = Some(Instant::now());
+        if self.log_throttle.lock().is_due(Instant::now()) {
             error!(
                 "local-member-id" = hex(local_id),
                 "local-member-data" = describe(self.origin),

@@ -1,10 +1,10 @@
-//! Adds checksums to a database that etcd or an earlier release wrote, and logs the progress.
+//! Adds checksums to a database that etcd wrote, and logs the progress.
 
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Committer};
 use gotext::std_duration;
-use platform::Disk;
+use platform::{Disk, Throttle};
 use tracing::{info, warn};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -22,10 +22,9 @@ pub(crate) fn add_checksums<D: Disk>(
     let path = file.path().display();
     let size = file.size();
     let started_at = Instant::now();
-    let mut next_log_at = PROGRESS_INTERVAL;
+    let mut throttle = Throttle::starting_at(started_at, PROGRESS_INTERVAL);
     committer.add_checksums(backend, |bytes| {
-        if started_at.elapsed() >= next_log_at {
-            next_log_at = started_at.elapsed() + PROGRESS_INTERVAL;
+        if throttle.is_due(Instant::now()) {
             info!(%path, "read-bytes" = bytes, "size-bytes" = size, "sealing the database");
         }
     })?;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use daemon::log::RotatedFile;
 use metrics::Metrics;
 use parking_lot::Mutex;
+use platform::Throttle;
 use rpc::{AccessLog, Lines};
 use tracing::{info, warn};
 
@@ -92,12 +93,12 @@ struct Output<F> {
     file: F,
     /// Lines that were lost since the last one in the file.
     gap_lines: u64,
-    warned_at: Option<Instant>,
+    warning_throttle: Throttle<Instant>,
 }
 
 impl<F> Output<F> {
     fn new(file: F) -> Self {
-        Self { file, gap_lines: 0, warned_at: None }
+        Self { file, gap_lines: 0, warning_throttle: Throttle::new(WARNING_INTERVAL) }
     }
 
     /// Writes lines with `write`, which writes all that it is given or nothing. Returns how many
@@ -121,15 +122,14 @@ impl<F> Output<F> {
         let failure = write_all().err();
         let lost_lines = lines.dropped + rest.iter().filter(|byte| **byte == b'\n').count() as u64;
         self.gap_lines += lost_lines;
-        if lost_lines > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            self.warned_at = Some(Instant::now());
+        if lost_lines > 0 && self.warning_throttle.is_due(Instant::now()) {
             let error = failure.map_or("the disk has stalled".to_owned(), |err| err.to_string());
             warn!(
                 error,
                 "dropped-lines" = self.gap_lines,
                 "cannot write the access log; requests are served without it until its disk takes lines again"
             );
-        } else if self.gap_lines == 0 && self.warned_at.take().is_some() {
+        } else if self.gap_lines == 0 && self.warning_throttle.reset().is_some() {
             info!("the access log is written again");
         }
         lost_lines

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use api::Code;
 use api::otlp::PartialSuccess;
 use gotext::std_duration;
+use platform::Throttle;
 use tracing::{info, warn};
 
 use super::retry::Failure;
@@ -19,9 +20,8 @@ pub(super) struct ExportLog<'a> {
     address: &'a str,
     /// The code of the failure that was logged last, until an export succeeds.
     last_failure_code: Option<Code>,
-    /// When a partial success was logged last.
-    partial_success_logged_at: Option<Instant>,
-    /// The spans that were rejected since then.
+    partial_success_throttle: Throttle<Instant>,
+    /// The spans that were rejected since a partial success was logged last.
     unlogged_rejected_spans: u64,
 }
 
@@ -30,7 +30,7 @@ impl<'a> ExportLog<'a> {
         Self {
             address,
             last_failure_code: None,
-            partial_success_logged_at: None,
+            partial_success_throttle: Throttle::new(PARTIAL_SUCCESS_LOG_INTERVAL),
             unlogged_rejected_spans: 0,
         }
     }
@@ -71,13 +71,9 @@ impl<'a> ExportLog<'a> {
         self.unlogged_rejected_spans = self
             .unlogged_rejected_spans
             .saturating_add(partial.rejected_spans.try_into().unwrap_or(0));
-        let is_recent = self
-            .partial_success_logged_at
-            .is_some_and(|at| now < at + PARTIAL_SUCCESS_LOG_INTERVAL);
-        if is_recent || *partial == PartialSuccess::default() {
+        if *partial == PartialSuccess::default() || !self.partial_success_throttle.is_due(now) {
             return None;
         }
-        self.partial_success_logged_at = Some(now);
         Some(std::mem::take(&mut self.unlogged_rejected_spans))
     }
 }
