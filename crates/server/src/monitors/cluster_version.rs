@@ -7,16 +7,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::internal::OpRef;
-use cluster::{Cluster, Member, Version};
+use cluster::{Cluster, Version};
+use futures_util::StreamExt as _;
 use prost::Message as _;
 use rpc::State;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use super::leader_timer::LeaderTimer;
 use crate::VERSION;
 use crate::config::version_pin::VersionPin;
-use crate::peers::hedging::{is_connected, wait_while_expected};
+use crate::peers::hedging::{is_connected, query_all};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
@@ -153,40 +153,28 @@ fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
 /// `log_failures` is set.
 async fn versions(
     cluster: &Cluster,
-    state: &Arc<State>,
+    state: &State,
     peer_client: &PeerHttpClient,
     log_failures: bool,
 ) -> Vec<Version> {
-    let mut in_flight = JoinSet::new();
-    for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
-        in_flight.spawn(server_version(
-            member.clone(),
-            Arc::clone(state),
-            peer_client.clone(),
-            log_failures,
-        ));
+    let peers = cluster.members().filter(|member| member.id != cluster.local_id());
+    let request = |member| peer_client.version_of(member, log_failures);
+    let mut responses = query_all(peers, |id| is_connected(state, id), request);
+    let mut versions = vec![Some(VERSION)];
+    while let Some((member, response)) = responses.next().await {
+        let version = match response {
+            Some(Ok(response)) => {
+                response.server.ok_or_else(|| format!("not a version: {}", response.text))
+            }
+            Some(Err(error)) => Err(error.to_string()),
+            None => Err("i/o timeout".to_owned()),
+        };
+        if log_failures && let Err(error) = &version {
+            warn!("remote-member-id" = member.id_text(), error, "failed to get version");
+        }
+        versions.push(version.ok());
     }
-    let peer_versions = in_flight.join_all().await;
-    peer_versions.into_iter().chain([Some(VERSION)]).collect::<Option<_>>().unwrap_or_default()
-}
-
-async fn server_version(
-    member: Member,
-    state: Arc<State>,
-    peer_client: PeerHttpClient,
-    log_failures: bool,
-) -> Option<Version> {
-    let in_flight = peer_client.version_of(&member, log_failures);
-    let error = match wait_while_expected(in_flight, || is_connected(&state, member.id)).await {
-        Some(Ok(response)) if response.server.is_some() => return response.server,
-        Some(Ok(response)) => format!("not a version: {}", response.text),
-        Some(Err(error)) => error.to_string(),
-        None => "i/o timeout".to_owned(),
-    };
-    if log_failures {
-        warn!("remote-member-id" = member.id_text(), error, "failed to get version");
-    }
-    None
+    versions.into_iter().collect::<Option<_>>().unwrap_or_default()
 }
 
 #[cfg(test)]

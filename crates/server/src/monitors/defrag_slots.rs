@@ -11,14 +11,14 @@ use std::time::Duration;
 use api::http::PeerEndpoint;
 use apply::{Command, DefragSlots, DefragState, Input, SlotAnswer, SlotReport, SlotStep};
 use cluster::{Cluster, Member, hex};
+use futures_util::StreamExt as _;
 use parking_lot::{Mutex, MutexGuard};
 use platform::{Clock, OsClock};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 use transport::Call;
 
-use crate::peers::hedging::{is_connected, wait_while_expected};
+use crate::peers::hedging::{is_connected, query_all};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
@@ -64,7 +64,7 @@ impl DefragCoordinator {
         while state_changes.changed().await.is_ok() {
             let mut waiting_for = None;
             while self.updated_slots().is_waiting() {
-                let responses = self.query_all(DefragSlots::asks).await;
+                let responses = self.fetch_reports(DefragSlots::asks).await;
                 let step = self.updated_slots().handle_answers(self.clock.monotonic(), &responses);
                 match step {
                     SlotStep::Confirm => continue,
@@ -84,7 +84,7 @@ impl DefragCoordinator {
     async fn poll_peer_space(self: Arc<Self>) {
         let mut state_changes = self.state.clone();
         while state_changes.wait_for(|state| state.asks_for_room).await.is_ok() {
-            let responses = self.query_all(|_, member| !member.is_learner).await;
+            let responses = self.fetch_reports(|_, member| !member.is_learner).await;
             // If the queue is full, the next round delivers newer responses.
             if let Err(TrySendError::Disconnected(_)) =
                 self.apply.try_send(Input::OtherDisks(responses))
@@ -114,27 +114,20 @@ impl DefragCoordinator {
         self.slots.lock().handle_finished();
     }
 
-    async fn query_all(
+    async fn fetch_reports(
         &self,
         should_query: fn(&Cluster, &Member) -> bool,
     ) -> BTreeMap<u64, SlotAnswer> {
-        let cluster = self.requests.state.cluster();
-        let mut in_flight = JoinSet::new();
-        for member in cluster
-            .members()
-            .filter(|peer| peer.id != cluster.local_id() && should_query(&cluster, peer))
-        {
-            let member = member.clone();
-            let peer_client = self.peer_client.clone();
-            let state = Arc::clone(&self.requests.state);
-            in_flight.spawn(async move {
-                let response = Box::pin(fetch_report(&member, &peer_client));
-                let response =
-                    wait_while_expected(response, || is_connected(&state, member.id)).await;
-                (member.id, response.unwrap_or(SlotAnswer::Silent))
-            });
-        }
-        in_flight.join_all().await.into_iter().collect()
+        let state = &self.requests.state;
+        let cluster = state.cluster();
+        let is_queried =
+            |peer: &&Member| peer.id != cluster.local_id() && should_query(&cluster, peer);
+        let peers = cluster.members().filter(is_queried);
+        let request = |member| fetch_report(member, &self.peer_client);
+        let responses: Vec<_> =
+            query_all(peers, |id| is_connected(state, id), request).collect().await;
+        let answers = responses.into_iter();
+        answers.map(|(member, answer)| (member.id, answer.unwrap_or(SlotAnswer::Silent))).collect()
     }
 }
 

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use cluster::releases::{Compatibility, Condition};
 use cluster::{Cluster, Contact, Member, PeerRelease};
+use futures_util::StreamExt as _;
 use metrics::Metrics;
 use platform::Throttle;
 use prometheus::{IntGauge, IntGaugeVec, Opts};
 use rpc::State;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use crate::peers::hedging::{is_connected, wait_while_expected};
-use crate::peers::http_client::PeerHttpClient;
+use crate::peers::hedging::{is_connected, query_all};
+use crate::peers::http_client::{PeerHttpClient, VersionResponse};
 use crate::peers::requests::PeerRequests;
 
 /// The time after which the warnings are logged again.
@@ -119,8 +119,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
                 true => refresh_all || !responded.contains_key(&member.id),
                 false => refresh_all && member.is_started(),
             });
-        let responses =
-            query_releases(members_to_query.cloned().collect(), &responded, &requests).await;
+        let responses = query_releases(members_to_query.collect(), &responded, &requests).await;
         responded.extend(responses.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
         record_ordinary_peers(&requests, &responses, &connections);
 
@@ -164,26 +163,22 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
 /// waiting, so only connected members that have not `responded` on their connection get the full
 /// request timeout.
 async fn query_releases(
-    members: Vec<Member>,
+    members: Vec<&Member>,
     responded: &BTreeMap<u64, std::time::Instant>,
     requests: &PeerRequests,
 ) -> Responses {
-    let mut in_flight = JoinSet::new();
-    for member in members {
-        // A member is queried only once per startup, so the connection is not pooled.
-        let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
-        let state = Arc::clone(&requests.state);
-        let has_responded = responded.contains_key(&member.id);
-        in_flight.spawn(async move {
-            let is_expected = || !has_responded && is_connected(&state, member.id);
-            let response = wait_while_expected(peer_client.version_of(&member, false), is_expected)
-                .await?
-                .ok()?;
-            let info = PeerInfo { release: response.release?, contact: response.contact };
-            Some((member.id, info))
-        });
+    // A member is queried only once per startup, so the connections are not kept.
+    let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
+    let is_expected = |id| !responded.contains_key(&id) && is_connected(&requests.state, id);
+    let mut responses =
+        query_all(members, is_expected, |member| peer_client.version_of(member, false));
+    let mut releases = Responses::new();
+    while let Some((member, response)) = responses.next().await {
+        if let Some(Ok(VersionResponse { release: Some(release), contact, .. })) = response {
+            releases.insert(member.id, PeerInfo { release, contact });
+        }
     }
-    in_flight.join_all().await.into_iter().flatten().collect()
+    releases
 }
 
 fn record_ordinary_peers(

@@ -7,12 +7,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster::{Member, ReadyPeer};
-use rpc::{Redundancy, State};
-use tokio::task::JoinSet;
+use futures_util::StreamExt as _;
+use rpc::Redundancy;
 use tracing::info;
 use transport::Transport;
 
-use crate::peers::hedging::{is_connected, wait_while_expected};
+use crate::peers::hedging::{is_connected, query_all};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
@@ -42,18 +42,11 @@ pub(crate) async fn run(
             }
         };
         let other_voters = || cluster.voters().filter(|member| member.id != state.member_id);
-        let mut in_flight = JoinSet::new();
-        for member in other_voters() {
-            in_flight.spawn(query_member(
-                member.clone(),
-                Arc::clone(state),
-                transport.clone(),
-                peer_client.clone(),
-            ));
-        }
+        let request = |member| query_member(member, &transport, &peer_client);
+        let mut responses = query_all(other_voters(), |id| is_connected(state, id), request);
         let mut peer_statuses: Vec<ReadyPeer> = Vec::new();
-        while let Some(result) = in_flight.join_next().await {
-            peer_statuses.extend(result.ok().flatten());
+        while let Some((_, response)) = responses.next().await {
+            peer_statuses.extend(response.flatten());
             // Once a quorum is connected, no further response can change a positive result.
             let connected_count = peer_statuses.iter().filter(|peer| peer.has_connected).count();
             if cluster.is_quorum(connected_count) && is_ready(&peer_statuses) {
@@ -83,16 +76,13 @@ pub(crate) async fn run(
 
 /// `None` if the member does not respond, or has not caught up with a quorum.
 async fn query_member(
-    member: Member,
-    state: Arc<State>,
-    transport: Weak<Transport>,
-    peer_client: PeerHttpClient,
+    member: &Member,
+    transport: &Weak<Transport>,
+    peer_client: &PeerHttpClient,
 ) -> Option<ReadyPeer> {
     let id = member.id;
-    let queries = async {
-        tokio::join!(peer_client.version_of(&member, false), peer_client.catch_up_member(&member))
-    };
-    let (version, caught_up) = wait_while_expected(queries, || is_connected(&state, id)).await?;
+    let (version, caught_up) =
+        tokio::join!(peer_client.version_of(member, false), peer_client.catch_up_member(member));
     let is_waiting = caught_up.and(version.ok())?.awaits_redundancy;
     let has_connected = transport.upgrade().is_some_and(|strong| strong.open_streams(id) > 0);
     Some(ReadyPeer { id, has_connected, is_waiting })

@@ -1,12 +1,13 @@
-//! Timeouts and hedged requests that tolerate high-latency peers without blocking on unresponsive
-//! ones.
+//! Queries of peers, with timeouts and hedging that tolerate high-latency peers without blocking on
+//! unresponsive ones.
 
 use std::pin::pin;
 use std::time::Duration;
 
+use cluster::Member;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use replica::TimeLimits;
 use rpc::State;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// How often a wait checks whether its response is still expected.
@@ -37,34 +38,44 @@ pub(crate) async fn wait_while_expected<T>(
     }
 }
 
+/// Makes a request of all `members` concurrently, and yields each with its response as that
+/// arrives. The response is `None` if it is [no longer waited for](wait_while_expected), which
+/// `is_expected` decides by the member's ID.
+pub(crate) fn query_all<'a, F: Future>(
+    members: impl IntoIterator<Item = &'a Member>,
+    is_expected: impl Fn(u64) -> bool + Copy,
+    request: impl Fn(&'a Member) -> F,
+) -> FuturesUnordered<impl Future<Output = (&'a Member, Option<F::Output>)>> {
+    let query = |member: &'a Member| {
+        let response = Box::pin(request(member));
+        async move { (member, wait_while_expected(response, move || is_expected(member.id)).await) }
+    };
+    members.into_iter().map(query).collect()
+}
+
 /// Sends a hedged request to the URLs in order, and returns the first response. The next URL is
 /// tried when the previous one fails or is slow; earlier requests stay in flight. The error is the
 /// last one, or `None` if there is no URL.
-pub(crate) async fn hedged_request<T, E, F>(
-    urls: &[String],
-    query: impl Fn(String) -> F,
-) -> Result<T, Option<E>>
-where
-    F: Future<Output = Result<T, E>> + Send + 'static,
-    T: Send + 'static,
-    E: Send + 'static,
-{
+pub(crate) async fn hedged_request<'a, T, E, F: Future<Output = Result<T, E>>>(
+    urls: &'a [String],
+    query: impl Fn(&'a str) -> F,
+) -> Result<T, Option<E>> {
     let mut urls = urls.iter();
-    let mut in_flight = JoinSet::new();
+    let mut in_flight = FuturesUnordered::new();
     let mut last_error = None;
     loop {
         let next = match urls.next() {
             Some(url) => {
-                in_flight.spawn(query(url.clone()));
-                timeout(HEDGE_DELAY, in_flight.join_next()).await.ok().flatten()
+                in_flight.push(query(url));
+                timeout(HEDGE_DELAY, in_flight.next()).await.ok().flatten()
             }
             None if in_flight.is_empty() => return Err(last_error),
-            None => in_flight.join_next().await,
+            None => in_flight.next().await,
         };
         match next {
-            Some(Ok(Ok(response))) => return Ok(response),
-            Some(Ok(Err(error))) => last_error = Some(error),
-            Some(Err(_)) | None => {}
+            Some(Ok(response)) => return Ok(response),
+            Some(Err(error)) => last_error = Some(error),
+            None => {}
         }
     }
 }
@@ -108,7 +119,7 @@ mod tests {
         ];
         for (urls, expected, end) in cases {
             let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
-            let query = |url: String| async move {
+            let query = async |url: &str| {
                 let millis: u64 = url[1..].parse().expect("a number");
                 sleep(Duration::from_millis(millis)).await;
                 if url.starts_with('+') { Ok(millis) } else { Err(millis) }

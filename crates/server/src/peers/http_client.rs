@@ -91,21 +91,17 @@ impl PeerHttpClient {
         member: &Member,
         log_failures: bool,
     ) -> io::Result<VersionResponse> {
-        let id = member.id;
-        let query = |url: String| {
-            let peer_client = self.clone();
-            async move {
-                let response = peer_client.version(&url).await;
-                if log_failures && let Err(error) = &response {
-                    warn!(
-                        address = format!("{url}/version"),
-                        "remote-member-id" = hex(id),
-                        error = error.to_string(),
-                        "failed to reach the peer URL"
-                    );
-                }
-                response
+        let query = |url| async move {
+            let response = self.version(url).await;
+            if log_failures && let Err(error) = &response {
+                warn!(
+                    address = format!("{url}/version"),
+                    "remote-member-id" = hex(member.id),
+                    error = error.to_string(),
+                    "failed to reach the peer URL"
+                );
             }
+            response
         };
         let response = hedged_request(&member.peer_urls, query).await;
         response.map_err(|last| last.unwrap_or_else(|| io::Error::other(InitialError::NoUrls)))
@@ -126,11 +122,7 @@ impl PeerHttpClient {
 
     /// Like [`PeerHttpClient::catch_up`], at the first URL of a member that responds.
     pub(crate) async fn catch_up_member(&self, member: &Member) -> Option<CaughtUp> {
-        let query = |url: String| {
-            let peer_client = self.clone();
-            async move { peer_client.catch_up(&url).await }
-        };
-        hedged_request(&member.peer_urls, query).await.ok()
+        hedged_request(&member.peer_urls, |url| self.catch_up(url)).await.ok()
     }
 
     /// The hash of the member at `url` at a revision. The response has a `hash_revision` even if

@@ -171,14 +171,8 @@ async fn query_member(
         return (member_status, None);
     }
     // Only this endpoint shows the cluster of a member without `--standby`.
-    let fetch_members = |url: String| {
-        let peer_client = peer_client.clone();
-        async move { peer_client.members(&url).await }
-    };
-    let response = wait_while_expected(hedged_request(&member.peer_urls, fetch_members), || {
-        Instant::now() < deadline
-    })
-    .await;
+    let members = hedged_request(&member.peer_urls, |url| peer_client.members(url));
+    let response = wait_while_expected(members, || Instant::now() < deadline).await;
     (member_status, response.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
 }
 

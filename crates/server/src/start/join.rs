@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use platform::OsDisk;
 use replica::TimeLimits;
 use replica::boot::{FirstStart, accepts_learners};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 use transport::Tls;
@@ -120,15 +120,13 @@ async fn fetch_cluster(
     peer_client: PeerHttpClient,
     log_failures: bool,
 ) -> Result<Cluster, &'static str> {
-    let query = |url: String| {
-        let peer_client = peer_client.clone();
-        async move {
-            let members = peer_client.members(&url).await;
-            if log_failures && let Err(error) = &members {
-                log_failure(&url, error);
-            }
-            members
+    let peer_client = &peer_client;
+    let query = |url| async move {
+        let members = peer_client.members(url).await;
+        if log_failures && let Err(error) = &members {
+            log_failure(url, error);
         }
+        members
     };
     match hedged_request(urls, query).await {
         Ok(cluster) if cluster.members().next().is_some() => Ok(cluster),
@@ -209,18 +207,15 @@ fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
 /// Whether a downgrade is enabled, according to the first member that responds.
 async fn is_downgrading(peers: &[&Member], peer_client: &PeerHttpClient) -> bool {
     let urls: Vec<String> = peers.iter().flat_map(|member| member.peer_urls.clone()).collect();
-    let query = |url: String| {
-        let peer_client = peer_client.clone();
-        async move {
-            peer_client.catch_up(&url).await.inspect_err(|error| match error {
-                // Releases before 3.5 have no such endpoint.
-                PeerHttpError::Status { status: 404, .. } => {}
-                PeerHttpError::Status { status, .. } => {
-                    warn!(%url, status, "failed to get downgrade enabled status");
-                }
-                error => warn!(%url, %error, "failed to get downgrade enabled status"),
-            })
-        }
+    let query = |url| async move {
+        peer_client.catch_up(url).await.inspect_err(|error| match error {
+            // Releases before 3.5 have no such endpoint.
+            PeerHttpError::Status { status: 404, .. } => {}
+            PeerHttpError::Status { status, .. } => {
+                warn!(%url, status, "failed to get downgrade enabled status");
+            }
+            error => warn!(%url, %error, "failed to get downgrade enabled status"),
+        })
     };
     hedged_request(&urls, query).await.is_ok_and(|response| response.is_downgrading)
 }
@@ -231,30 +226,26 @@ async fn cluster_versions(
     peers: &[&Member],
     peer_client: &PeerHttpClient,
 ) -> BTreeMap<u64, Version> {
-    let mut in_flight = JoinSet::new();
-    for member in peers {
-        let member = Member::clone(member);
-        let peer_client = peer_client.clone();
-        in_flight.spawn(async move {
-            let query = |url: String| cluster_version(url, peer_client.clone());
-            Some((member.id, hedged_request(&member.peer_urls, query).await.ok()?))
-        });
-    }
+    let query = async |member: &Member| {
+        let version = hedged_request(&member.peer_urls, |url| cluster_version(url, peer_client));
+        Some((member.id, version.await.ok()?))
+    };
+    let mut in_flight: FuturesUnordered<_> = peers.iter().map(|member| query(member)).collect();
     let mut versions = BTreeMap::new();
     loop {
         let next = if versions.is_empty() {
-            in_flight.join_next().await
+            in_flight.next().await
         } else {
-            timeout(TimeLimits::GRACE, in_flight.join_next()).await.ok().flatten()
+            timeout(TimeLimits::GRACE, in_flight.next()).await.ok().flatten()
         };
         let Some(response) = next else { return versions };
-        versions.extend(response.ok().flatten());
+        versions.extend(response);
     }
 }
 
 /// A failure is logged here.
-async fn cluster_version(url: String, peer_client: PeerHttpClient) -> Result<Version, ()> {
-    match peer_client.version(&url).await {
+async fn cluster_version(url: &str, peer_client: &PeerHttpClient) -> Result<Version, ()> {
+    match peer_client.version(url).await {
         Ok(VersionResponse { cluster: Some(version), .. }) => return Ok(version),
         Ok(VersionResponse { text, .. }) => {
             error!(%url, text, "failed to parse cluster version of remote member");

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use cluster::hashes::Hash;
 use cluster::{Cluster, Contact, Member, hex};
+use futures_util::future::join_all;
 use mvcc::KvHash;
 use replica::{has_added_itself, to_hash};
-use tokio::task::JoinSet;
 use tracing::{error, warn};
 use transport::{HashKv, Tls};
 
@@ -43,49 +43,13 @@ pub(super) async fn fetch_all(
     tls: &Tls,
 ) -> PeerHashes {
     let revision = local.revision;
-    let local_id = cluster.local_id();
-    let cluster_id = cluster.id();
-    let mut in_flight = JoinSet::new();
-    for member in cluster.members() {
-        if member.id == local_id || member.peer_urls.is_empty() {
-            continue;
-        }
-        let id = member.id;
-        let urls = member.peer_urls.clone();
-        let member = member.clone();
-        let peer_client = PeerHttpClient::new(tls, timeout);
-        in_flight.spawn(async move {
-            let fetch_hash = async {
-                let mut response = Err(HashError::Failed("no URL".to_owned()));
-                for url in &urls {
-                    response = peer_client.hash(url, cluster_id, revision).await;
-                    let Err(err) = &response else { break };
-                    warn!(
-                        "local-member-id" = hex(local_id),
-                        "requested-revision" = revision,
-                        "remote-peer-endpoint" = url,
-                        error = %err,
-                        "failed hash kv request"
-                    );
-                }
-                response
-            };
-            let (response, eligibility) =
-                tokio::join!(fetch_hash, is_alarm_eligible(&member, &peer_client));
-            let is_eligible = match eligibility {
-                Some(is_eligible) => is_eligible,
-                // A learner that returned a hash counts unless it reports being a standby. The
-                // query is retried once, since an alarm stops all writes.
-                None if response.is_ok() => {
-                    is_alarm_eligible(&member, &peer_client).await != Some(false)
-                }
-                None => false,
-            };
-            (Peer { id, urls, response }, is_eligible)
-        });
-    }
+    let peer_client = PeerHttpClient::new(tls, timeout);
+    let is_queried =
+        |member: &&Member| member.id != cluster.local_id() && !member.peer_urls.is_empty();
+    let members = cluster.members().filter(is_queried);
+    let responses = join_all(members.map(|member| query(cluster, member, revision, &peer_client)));
     let mut hashes = PeerHashes::default();
-    for (peer, is_eligible) in in_flight.join_all().await {
+    for (peer, is_eligible) in responses.await {
         if is_eligible {
             hashes.peers.push(peer);
         } else if peer.response.is_ok_and(|remote| hash_of(&remote).contradicts(to_hash(local))) {
@@ -101,6 +65,40 @@ pub(super) async fn fetch_all(
     }
     hashes.peers.sort_unstable_by_key(|peer| peer.id);
     hashes
+}
+
+/// Returns a member's response, and whether it can raise the alarm. The request is not hedged,
+/// since the member would hash twice.
+async fn query(
+    cluster: &Cluster,
+    member: &Member,
+    revision: i64,
+    peer_client: &PeerHttpClient,
+) -> (Peer, bool) {
+    let fetch_hash = async {
+        let mut response = Err(HashError::Failed("no URL".to_owned()));
+        for url in &member.peer_urls {
+            response = peer_client.hash(url, cluster.id(), revision).await;
+            let Err(err) = &response else { break };
+            warn!(
+                "local-member-id" = hex(cluster.local_id()),
+                "requested-revision" = revision,
+                "remote-peer-endpoint" = url,
+                error = %err,
+                "failed hash kv request"
+            );
+        }
+        response
+    };
+    let (response, eligibility) = tokio::join!(fetch_hash, is_alarm_eligible(member, peer_client));
+    let is_eligible = match eligibility {
+        Some(is_eligible) => is_eligible,
+        // A learner that returned a hash counts unless it reports being a standby. The query is
+        // retried once, since an alarm stops all writes.
+        None if response.is_ok() => is_alarm_eligible(member, peer_client).await != Some(false),
+        None => false,
+    };
+    (Peer { id: member.id, urls: member.peer_urls.clone(), response }, is_eligible)
 }
 
 /// Whether a member's hash can raise CORRUPT or fail startup; `None` for a learner that does not
