@@ -173,15 +173,13 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
                 openssl_files(path)
             ),
         )),
-        _ if pem::blocks(contents).any(|block| block.label == "PKCS7") => {
-            Some(Error::content(
-                path,
-                format!(
-                    "tls: the file has PKCS #7, not certificates in PEM; convert it with `openssl pkcs7 -print_certs {}`",
-                    openssl_files(path)
-                ),
-            ))
-        }
+        _ if pem::blocks(contents).any(|block| block.label == "PKCS7") => Some(Error::content(
+            path,
+            format!(
+                "tls: the file has PKCS #7, not certificates in PEM; convert it with `openssl pkcs7 -print_certs {}`",
+                openssl_files(path)
+            ),
+        )),
         _ => wrong_encoding(path, contents),
     }
 }

@@ -3,8 +3,6 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -12,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub use testkit::initial_cluster;
-use testkit::{Peer, Port};
+use testkit::{Peer, Port, exchange};
 
 use crate::Wait;
 use crate::process::{KillOnDrop, Signal, last_lines, signal, wait_within};
@@ -268,12 +266,9 @@ pub fn http_get(port: u16, path: &str) -> std::io::Result<String> {
 /// Returns the response body of an HTTP endpoint if the status is 200. HTTP/1.0 avoids chunked
 /// encoding.
 pub fn http_page(port: u16, path: &str, timeout: Duration) -> std::io::Result<String> {
-    let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
+    let address = format!("127.0.0.1:{port}");
+    let response =
+        exchange(&address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n"), timeout)?;
     match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.contains(" 200 ") => Ok(body.to_owned()),
         _ => Err(std::io::Error::other(format!("no page {path}"))),
@@ -289,11 +284,7 @@ pub fn http_post(port: u16, path: &str, json: &str) -> std::io::Result<String> {
 
 /// Sends a request. `rest` is the end of its headers, and its body.
 pub fn http(port: u16, request: &str, rest: &str, timeout: Duration) -> std::io::Result<String> {
-    let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let mut stream = TcpStream::connect_timeout(&address, Duration::from_millis(500))?;
-    stream.set_read_timeout(Some(timeout))?;
-    write!(stream, "{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{rest}")?;
-    let mut response = Vec::new();
-    stream.read_to_end(&mut response)?;
-    Ok(String::from_utf8_lossy(&response).into_owned())
+    let address = format!("127.0.0.1:{port}");
+    let request = format!("{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{rest}");
+    exchange(address, &request, timeout)
 }

@@ -7,7 +7,6 @@ pub mod embedded;
 mod process;
 mod secure;
 
-pub use calls::Serves;
 pub use client::{Client, Stream, revision};
 pub use process::{Launch, Outcome, Server, THREADS_VARIABLE, refused};
 pub use secure::{Authority, TlsClient, with};

@@ -2,9 +2,9 @@
 //! and is never published.
 //!
 //! A [`Cluster`] gives its members addresses and directories, and starts and stops them. The type
-//! of its [`Member`] says how they run: the module `etcd` has one for processes and one for
-//! embedded members. Tests without a cluster take a [`Host`] or a [`Port`] that no other test can
-//! get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
+//! of its [`Member`] says how they run; the module `etcd` has one for our server's processes. Tests
+//! without a cluster take a [`Host`] or a [`Port`] that no other test can get, and a [`Scratch`]
+//! directory. [`eventually`] waits for a condition.
 //!
 //! `harness` builds on the same cluster and ports, on [`Wait`], and on the modules [`process`],
 //! [`injection`], `authority` and `grpc`. They return errors, because the programs that use
@@ -38,7 +38,7 @@ pub use cluster::{Cluster, Member, Node, Peer, Place, Site, initial_cluster};
 pub use files::{Scratch, copy_dir};
 pub use process::{End, KillOnDrop, Process};
 pub use program::program;
-pub use request::{http, http_with};
+pub use request::{exchange, http, http_with};
 pub use skip::skip;
 pub use wait::{Attempt, PATIENCE, Wait, eventually, eventually_within, wait_for};
 #[cfg(feature = "tokio")]

@@ -249,7 +249,7 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use testkit::etcd::embedded::{self, Cluster};
+    use testkit::etcd::embedded::{self, TestCluster};
 
     use crate::{Client, Config};
 
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn a_session_has_the_ttl_that_was_granted() {
         embedded::run(async {
-            let cluster = Cluster::start_async("session", 1, embedded::config()).await;
+            let cluster = TestCluster::start(1).expect("a cluster");
             let client = Client::connect(Config::new(cluster.endpoints())).await.expect("a client");
             let session = client.session().ttl(1).await.expect("a session");
             // The member grants at least one and a half election timeouts.

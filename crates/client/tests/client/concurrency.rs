@@ -5,6 +5,7 @@ use client::concurrency::{
     Barrier, DoubleBarrier, Election, Isolation, Mutex, PriorityQueue, Queue, RwMutex, Stm,
 };
 use client::{Client, Error, Put};
+use testkit::etcd::embedded::Endpoints as _;
 use testkit::{eventually_async, in_time};
 
 use crate::support::{FaultProxy, LONG_TTL, count, run, session, single_member, with_member};

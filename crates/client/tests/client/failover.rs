@@ -3,27 +3,29 @@
 use std::time::Duration;
 
 use client::{Client, Code, Config};
-use testkit::{PATIENCE, eventually_async};
+use server::{Member, TestCluster};
+use testkit::etcd::embedded::Endpoints as _;
+use testkit::{PATIENCE, Scratch, eventually_async};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::support::{
-    Cluster, FaultProxy, SHORT_TIMEOUT, advance_clock, config_for, connect_to, run, single_member,
-    start, start_with, timeout_with_reason, with_fast_reconnect,
+    FaultProxy, SHORT_TIMEOUT, advance_clock, config_for, connect_to, run, single_member, start,
+    start_with, start_with_fast_elections, timeout_with_reason, with_fast_reconnect,
 };
 
 #[test]
 fn a_cluster_stays_available_while_a_member_restarts() {
     run(async {
-        let mut cluster = start(3).await;
+        let mut cluster = start(3);
         let client =
             Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
         let mut watcher = client.watch("k").await.expect("a watcher");
         let mut received = Vec::new();
         let mut last = 0;
         for number in 0..3 {
-            cluster.stop_async(number).await;
+            cluster.stop(number);
             // If this member was the leader, a write may fail even though it has taken effect.
             let put = async || client.put("k", number.to_string()).await.ok();
             let header = eventually_async("a write without the stopped member", put)
@@ -38,7 +40,7 @@ fn a_cluster_stays_available_while_a_member_restarts() {
                 );
             }
             last = header.revision;
-            cluster.restart_async(number).await;
+            cluster.restart(number).expect("a restart");
         }
         while received.last() != Some(&last) {
             let response = watcher.next().await.expect("a response").expect("events");
@@ -63,8 +65,8 @@ fn a_cluster_stays_available_while_a_member_restarts() {
 #[test]
 fn calls_wait_for_a_member_and_say_why() {
     run(async {
-        let mut cluster = start(1).await;
-        cluster.stop_async(0).await;
+        let mut cluster = start(1);
+        cluster.stop(0);
         let client =
             Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
         let error = timeout_with_reason(&client).await;
@@ -76,7 +78,8 @@ fn calls_wait_for_a_member_and_say_why() {
         };
         assert!(reason.contains("onnection refused"), "{reason}");
         let waiting = tokio::spawn(client.put("k", "1").into_future());
-        cluster.restart_async(0).await;
+        let restart = spawn_blocking(move || cluster.restart(0).map(|()| cluster));
+        let _cluster = restart.await.expect("a task").expect("a restart");
         waiting.await.expect("a task").expect("put");
     });
 }
@@ -216,8 +219,13 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
 
 #[test]
 fn a_graceful_member_shutdown_loses_no_write() {
+    let mut cluster = start(1);
+    // The cluster would close connections without waiting for their calls, so the test runs the
+    // member itself.
+    cluster.stop(0);
+    let config = cluster.config(0);
+    let mut member = Member::start(config).expect("a member");
     run(async {
-        let mut cluster = start(1).await;
         let client =
             Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
         let (stop, stopped) = tokio::sync::watch::channel(false);
@@ -236,8 +244,12 @@ fn a_graceful_member_shutdown_loses_no_write() {
         for _ in 0..5 {
             let version =
                 client.get("k").await.expect("get").kvs.first().map_or(0, |kv| kv.version);
-            cluster.stop_async(0).await;
-            cluster.restart_async(0).await;
+            let config = config.clone();
+            let restart = spawn_blocking(move || {
+                member.stop();
+                Member::start(&config)
+            });
+            member = restart.await.expect("a task").expect("a member");
             eventually_async("writes after the restart", async || {
                 let kvs = client.get("k").await.expect("get").kvs;
                 kvs.first().is_some_and(|kv| kv.version > version + 8)
@@ -250,17 +262,16 @@ fn a_graceful_member_shutdown_loses_no_write() {
             puts += writer.await.expect("a writer");
         }
         assert_eq!(client.get("k").await.expect("get").kvs[0].version, puts);
+        spawn_blocking(move || member.stop()).await.expect("a task");
     });
 }
 
 #[test]
 fn a_server_that_is_unresponsive_is_disconnected() {
     run(async {
-        let often = |config: server::Config| server::Config {
-            keepalive_min_time: Duration::from_millis(1),
-            ..config
-        };
-        let cluster = start_with(1, often).await;
+        let cluster = start_with(1, |config| {
+            config.keepalive_min_time = Duration::from_millis(1);
+        });
         let proxy = FaultProxy::to(cluster.address(0)).await;
         let second = Duration::from_secs(1);
         let config =
@@ -317,7 +328,7 @@ fn a_non_grpc_server_is_reported() {
     });
 }
 
-async fn endpoints_come_from(cluster: &Cluster) {
+async fn endpoints_come_from(cluster: &TestCluster) {
     let client = connect_to(cluster, 0).await;
     eventually_async("the list of members", async || client.sync().await.ok()).await;
     let mut actual = client.endpoints();
@@ -336,14 +347,12 @@ async fn endpoints_come_from(cluster: &Cluster) {
 #[test]
 fn a_leaderless_member_rejects_calls_that_require_a_leader() {
     run(async {
-        let fast_elections =
-            |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
-        let mut cluster = start_with(3, fast_elections).await;
+        let mut cluster = start_with_fast_elections();
         endpoints_come_from(&cluster).await;
         let client = connect_to(&cluster, 0).await.with_require_leader();
         eventually_async("a leader", async || client.get("k").await.ok()).await;
-        cluster.stop_async(1).await;
-        cluster.stop_async(2).await;
+        cluster.stop(1);
+        cluster.stop(2);
         let none = client.with_timeout(PATIENCE);
         let error = eventually_async("the loss of the leader", async || {
             none.get("k").serializable().await.err()
@@ -357,8 +366,9 @@ fn a_leaderless_member_rejects_calls_that_require_a_leader() {
 #[test]
 fn a_unix_socket_is_an_endpoint() {
     run(async {
-        let cluster = start(1).await;
-        let path = cluster.scratch.join("wire.sock");
+        let cluster = start(1);
+        let scratch = Scratch::new("socket");
+        let path = scratch.join("wire.sock");
         let listener = tokio::net::UnixListener::bind(&path).expect("a socket");
         let target = cluster.address(0);
         let proxy = tokio::spawn(async move {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use client::{Client, Config, Error, Tls};
 use testkit::Scratch;
 use testkit::authority::{Authority, params};
+use testkit::etcd::embedded::Endpoints as _;
 use tls::{Acceptor, Options};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener};

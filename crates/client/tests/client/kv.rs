@@ -195,7 +195,7 @@ fn a_large_range_comes_in_parts() {
 #[test]
 fn sizes_have_limits_on_both_sides() {
     run(async {
-        let cluster = start(1).await;
+        let cluster = start(1);
         let config = config_for(&cluster).send_bytes_max(1000).receive_bytes_max(1500);
         let client = Client::connect(config).await.expect("a client");
         for key in ["a", "b"] {

@@ -6,9 +6,12 @@ use client::leasing::Leasing;
 use client::mirror::Syncer;
 use client::naming::{Endpoint, Manager, Update};
 use client::{Client, Code, Compare, Comparison, Get, Put};
+use testkit::etcd::embedded::Endpoints as _;
 use testkit::eventually_async;
 
-use crate::support::{connect, run, single_member, start, with_member, with_stable_leader};
+use crate::support::{
+    connect, run, single_member, start, timeout_with_reason, with_member, with_stable_leader,
+};
 
 async fn value(leasing: &Leasing, key: &str) -> String {
     let kvs = leasing.get(key).await.expect("get").kvs;
@@ -35,7 +38,9 @@ fn a_key_with_a_lease_is_read_without_an_rpc() {
         let changed = leasing.put("k", "2").prev_kv().await.expect("put");
         assert_eq!(changed.prev_kv.expect("was there").value, "1");
         assert_eq!(value(&leasing, "k").await, "2");
-        cluster.stop_async(0).await;
+        cluster.stop(0);
+        // The client must notice the closed connection before it sends the delete below.
+        timeout_with_reason(&client).await;
         for _ in 0..10 {
             assert_eq!(value(&leasing, "k").await, "2");
         }
@@ -43,7 +48,7 @@ fn a_key_with_a_lease_is_read_without_an_rpc() {
         assert_eq!((&*keys_only.key, keys_only.value.len()), (&b"k"[..], 0));
         assert_eq!(leasing.get("k").count_only().await.expect("get").count, 1);
         assert_eq!(leasing.get("k").min_mod_revision(99).await.expect("get").kvs, []);
-        cluster.restart_async(0).await;
+        cluster.restart(0).expect("a restart");
         assert_eq!(leasing.delete("k").await.expect("delete").deleted, 1);
         assert_eq!(value(&leasing, "k").await, "");
         leasing.close().await.expect("close");
@@ -109,7 +114,7 @@ fn ordered_reads_never_return_an_older_revision() {
         let newest = client.put("k", "newest").await.expect("put").header.expect("a header");
         let reported = ordered.get("k").await.expect("get").header.expect("a header");
         assert_eq!(reported.revision, newest.revision);
-        let old = start(1).await;
+        let old = start(1);
         ordered.set_endpoints([old.endpoint(0)]).expect("endpoints");
         let error = ordered.get("k").serializable().await.expect_err("nobody is new enough");
         assert_eq!(

@@ -12,7 +12,7 @@ use testkit::{Port, eventually_async};
 
 use crate::support::{
     FaultProxy, SHORT_TIMEOUT, advance_clock, connect_to, run, single_member, start_with,
-    timeout_with_reason, with_fast_reconnect, with_member,
+    start_with_fast_elections, timeout_with_reason, with_fast_reconnect, with_member,
 };
 
 #[test]
@@ -66,13 +66,11 @@ fn a_write_without_a_response_may_have_happened() {
 #[test]
 fn the_reason_of_attempts_that_failed_is_reported() {
     run(async {
-        let fast_elections =
-            |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
-        let mut cluster = start_with(3, fast_elections).await;
+        let mut cluster = start_with_fast_elections();
         let client = connect_to(&cluster, 0).await.with_require_leader();
         eventually_async("a leader", async || client.get("k").await.ok()).await;
-        cluster.stop_async(1).await;
-        cluster.stop_async(2).await;
+        cluster.stop(1);
+        cluster.stop(2);
         let error = eventually_async("the loss of the leader", async || {
             let error = client.with_timeout(SHORT_TIMEOUT).get("k").serializable().await.err()?;
             error.to_string().contains("no leader").then_some(error)
@@ -205,8 +203,8 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
         proxy.drop_responses(false);
         proxy.cut();
         put().await;
-        cluster.stop_async(0).await;
-        cluster.restart_async(0).await;
+        cluster.stop(0);
+        cluster.restart(0).expect("a restart");
         let gone = Update::Delete { key: "service/1".to_owned() };
         let updates = endpoints.next().await.expect("a change").expect("a change");
         assert_eq!(updates.first(), Some(&gone));
@@ -257,8 +255,7 @@ fn a_call_that_gives_up_waiting_for_a_free_stream_leaves_nothing_behind() {
         }
     }
     run(async {
-        let one_stream = |config| server::Config { max_concurrent_streams: 1, ..config };
-        let cluster = start_with(1, one_stream).await;
+        let cluster = start_with(1, |config| config.max_concurrent_streams = 1);
         let client = connect_to(&cluster, 0).await;
         let watcher = client.watch("k").await.expect("a watcher");
         let task = Arc::new(Task(tokio::sync::Notify::new()));

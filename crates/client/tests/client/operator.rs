@@ -6,11 +6,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use client::auth::{KeyRange, PermissionType};
 use client::maintenance::{AlarmMember, AlarmType};
 use client::{Client, EtcdError};
+use server::TestCluster;
 use sha2::{Digest as _, Sha256};
-use testkit::{Port, eventually_async};
+use testkit::etcd::embedded::Endpoints as _;
+use testkit::{Port, Scratch, eventually_async};
 
 use crate::support::{
-    Cluster, FaultProxy, connect, connect_to, run, single_member, with_member, with_stable_leader,
+    FaultProxy, connect, connect_to, run, single_member, with_member, with_stable_leader,
 };
 
 #[test]
@@ -19,14 +21,16 @@ fn members_are_listed_and_changed() {
         let (cluster, client) = single_member().await;
         let members = client.member_list().await.expect("members").members;
         assert_eq!(members.len(), 1);
-        assert_eq!(members[0].name, "n0");
+        assert_eq!(members[0].name, cluster.config(0).name);
         assert_eq!(client.member_list_serializable().await.expect("members").members, members);
-        let learner = client.member_add_as_learner([cluster.peer_url(1)]).await.expect("add");
+        let ports = [Port::reserve(), Port::reserve()];
+        let [url, new_url] = ports.each_ref().map(|port| format!("http://{}", port.address()));
+        let learner = client.member_add_as_learner([url]).await.expect("add");
         let learner = learner.member.expect("a member");
         assert!(learner.is_learner);
         let error = client.member_promote(learner.id).await.expect_err("it is behind");
         assert!(error.is(EtcdError::LearnerNotReady), "{error}");
-        client.member_update(learner.id, [cluster.peer_url(2)]).await.expect("update");
+        client.member_update(learner.id, [new_url]).await.expect("update");
         let remaining = client.member_remove(learner.id).await.expect("remove").members;
         assert_eq!(remaining, members);
         let error = client.member_remove(learner.id).await.expect_err("gone");
@@ -71,7 +75,7 @@ fn an_activated_alarm_stops_writes_until_it_is_disarmed() {
     });
 }
 
-async fn transfer_leadership(cluster: &Cluster, client: &Client) {
+async fn transfer_leadership(cluster: &TestCluster, client: &Client) {
     let first = cluster.endpoint(0);
     let status = client.status(&first).await.expect("status");
     let members = client.member_list().await.expect("members").members;
@@ -93,7 +97,8 @@ fn a_snapshot_is_saved_completely_or_not_at_all() {
     run(async {
         let (cluster, client) = single_member().await;
         client.put("k", vec![0; 1 << 20]).await.expect("put");
-        let path = cluster.scratch.join("saved.db");
+        let scratch = Scratch::new("snapshot");
+        let path = scratch.join("saved.db");
         let mut received = Vec::new();
         let saved = client.snapshot_save(&path, |progress| received.push(progress)).await;
         let saved = saved.expect("a snapshot");
@@ -119,7 +124,7 @@ fn a_snapshot_is_saved_completely_or_not_at_all() {
         assert_eq!(partial_files(&path), [""; 0]);
         assert_eq!(fs::read(&path).expect("the old file"), bytes);
 
-        let nowhere = cluster.scratch.join("none/saved.db");
+        let nowhere = scratch.join("none/saved.db");
         let error = client.snapshot_save(&nowhere, |_| {}).await.expect_err("no directory");
         let text = error.to_string();
         assert!(text.starts_with("could not open ") && text.contains("saved.db.part"), "{text}");
@@ -138,8 +143,9 @@ fn partial_files(path: &std::path::Path) -> Vec<String> {
 #[test]
 fn jobs_that_save_to_one_file_leave_each_other_alone() {
     run(async {
-        let (cluster, client) = single_member().await;
-        let path = cluster.scratch.join("saved.db");
+        let (_cluster, client) = single_member().await;
+        let scratch = Scratch::new("snapshot");
+        let path = scratch.join("saved.db");
         let is_intact = || {
             let bytes = fs::read(&path).expect("a file");
             let (database, trailer) = bytes.split_at(bytes.len() - 32);
@@ -149,7 +155,7 @@ fn jobs_that_save_to_one_file_leave_each_other_alone() {
         let others = ["other.db.tmp-0123abcd.part", "saved.db.20300101.part", "saved.db.part"];
         let killed = ["saved.db.tmp-0123abcd.part", "saved.db.tmp-ffffffff.part"];
         for name in others.iter().chain(&killed) {
-            fs::write(cluster.scratch.join(name), "half").expect("a file");
+            fs::write(scratch.join(name), "half").expect("a file");
         }
         // One poll creates the file, and the job then waits for the member.
         let mut slow = Box::pin(client.snapshot_save(&path, |_| {}));
@@ -165,7 +171,7 @@ fn jobs_that_save_to_one_file_leave_each_other_alone() {
         slow.await.expect("the slow job");
         assert!(is_intact());
         assert_eq!(partial_files(&path), others);
-        assert_eq!(fs::read(cluster.scratch.join("saved.db.part")).expect("a file"), b"half");
+        assert_eq!(fs::read(scratch.join("saved.db.part")).expect("a file"), b"half");
     });
 }
 

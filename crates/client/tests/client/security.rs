@@ -9,6 +9,7 @@ use std::time::Duration;
 use client::{Client, Config, Error, Tls, TlsFailure};
 use rcgen::date_time_ymd;
 use testkit::authority::{Authority, params};
+use testkit::etcd::embedded::Endpoints as _;
 use testkit::{Port, Scratch, eventually_async};
 use tls::{Acceptor, Options};
 use tokio::io::copy_bidirectional;
@@ -108,7 +109,7 @@ fn calls_watches_and_streams_go_over_tls() {
     run(async {
         let (cluster, direct) = single_member().await;
         let authority = Authority::new("CA");
-        let scratch = &cluster.scratch;
+        let scratch = &Scratch::new("client-tls");
         let trusted = write(scratch, &authority.pem);
         let server = sign(scratch, &authority, &["127.0.0.1"]);
         let front = TlsProxy::new(server, Some(trusted.clone()), cluster.address(0)).await;
@@ -139,9 +140,9 @@ fn calls_watches_and_streams_go_over_tls() {
 #[test]
 fn certificates_come_from_memory_and_keys_are_never_shown() {
     run(async {
-        let cluster = start(1).await;
+        let cluster = start(1);
         let authority = Authority::new("CA");
-        let scratch = &cluster.scratch;
+        let scratch = &Scratch::new("client-tls");
         let server = sign(scratch, &authority, &["127.0.0.1"]);
         let trusted = write(scratch, &authority.pem);
         let front = TlsProxy::new(server, Some(trusted.clone()), cluster.address(0)).await;
@@ -176,9 +177,9 @@ fn certificates_come_from_memory_and_keys_are_never_shown() {
 #[test]
 fn a_socket_speaks_tls_under_the_name_of_its_file() {
     run(async {
-        let cluster = start(1).await;
+        let cluster = start(1);
         let authority = Authority::new("CA");
-        let scratch = &cluster.scratch;
+        let scratch = &Scratch::new("client-tls");
         let (cert, key) = sign(scratch, &authority, &["localhost"]);
         let mut options = Options::default();
         options.cert = Some(cert);
@@ -204,9 +205,9 @@ fn a_socket_speaks_tls_under_the_name_of_its_file() {
 #[test]
 fn a_rejection_names_its_cause() {
     run(async {
-        let cluster = start(1).await;
+        let cluster = start(1);
         let authority = Authority::new("CA");
-        let scratch = &cluster.scratch;
+        let scratch = &Scratch::new("client-tls");
         let target = cluster.address(0);
         let trusted = write(scratch, &authority.pem);
         let tls = || Some(Tls::new().authorities(&trusted));
@@ -282,8 +283,8 @@ fn unusable_tls_files_are_reported_immediately() {
 #[test]
 fn certificates_are_replaced_while_the_client_lives() {
     run(async {
-        let cluster = start(1).await;
-        let scratch = &cluster.scratch;
+        let cluster = start(1);
+        let scratch = &Scratch::new("client-tls");
         let before = Authority::new("CA");
         let after = Authority::new("CA");
         let target = cluster.address(0);

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use client::concurrency::Session;
 use client::{Client, Config};
-use testkit::etcd::embedded;
-pub(crate) use testkit::etcd::embedded::{Cluster, run};
+use server::TestCluster;
+use testkit::etcd::embedded::Endpoints as _;
+pub(crate) use testkit::etcd::embedded::run;
 use testkit::{PATIENCE, eventually_async};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -21,40 +22,25 @@ pub(crate) const LONG_TTL: i64 = 6000;
 /// A short timeout, for calls that are expected to fail.
 pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-pub(crate) async fn start(size: usize) -> Cluster {
-    start_with(size, |config| config).await
+pub(crate) fn start(size: usize) -> TestCluster {
+    start_with(size, |_| {})
 }
 
-pub(crate) async fn start_with(
-    size: usize,
-    change: fn(server::Config) -> server::Config,
-) -> Cluster {
-    Cluster::start_async("client", size, change(embedded::config())).await
+pub(crate) fn start_with(size: usize, adjust: fn(&mut server::Config)) -> TestCluster {
+    TestCluster::start_with(size, adjust).expect("a cluster")
 }
 
 /// Runs a test with three members whose leader does not change by itself.
-pub(crate) fn with_stable_leader(test: impl AsyncFnOnce(&Cluster)) {
-    let settings =
-        server::Config { strict_reconfig_check: false, ..embedded::stable_leader_config() };
-    // The first member wins the first election quickly. It hands the leadership over when it stops,
-    // and then has the same election timeout as the others.
-    let mut cluster = Cluster::start_with("client", 3, &settings, |(config, place)| {
-        let election_ms = if place.number == 0 { 500 } else { config.election_ms };
-        (server::Config { election_ms, ..config }, place)
-    });
-    cluster.stop(0);
-    cluster.restart(0);
-    run(test(&cluster));
-    // A leader that stops after its followers would wait for a successor for an election timeout.
-    let leader = cluster.leader();
-    let followers =
-        Vec::from_iter((0..3).filter(|&number| number != leader).map(|number| cluster.id(number)));
-    run(async {
-        let client = connect_to(&cluster, leader).await;
-        for id in followers {
-            client.member_remove(id).await.expect("remove");
-        }
-    });
+pub(crate) fn with_stable_leader(test: impl AsyncFnOnce(&TestCluster)) {
+    run(test(&start_with(3, |config| config.election_ms = 10_000)));
+}
+
+/// Starts three members that soon notice the loss of their leader.
+pub(crate) fn start_with_fast_elections() -> TestCluster {
+    start_with(3, |config| {
+        config.heartbeat_ms = 20;
+        config.election_ms = 200;
+    })
 }
 
 /// The configuration of a client of these endpoints. Without the dial timeout, it would give a
@@ -64,23 +50,23 @@ pub(crate) fn patient_config(endpoints: Vec<String>) -> Config {
 }
 
 /// The configuration of a client of all members.
-pub(crate) fn config_for(cluster: &Cluster) -> Config {
+pub(crate) fn config_for(cluster: &TestCluster) -> Config {
     patient_config(cluster.endpoints())
 }
 
 /// A client of all members.
-pub(crate) async fn connect(cluster: &Cluster) -> Client {
+pub(crate) async fn connect(cluster: &TestCluster) -> Client {
     Client::connect(config_for(cluster)).await.expect("a client")
 }
 
 /// A client of one member.
-pub(crate) async fn connect_to(cluster: &Cluster, number: usize) -> Client {
+pub(crate) async fn connect_to(cluster: &TestCluster, number: usize) -> Client {
     Client::connect(Config::new([cluster.endpoint(number)])).await.expect("a client")
 }
 
 /// Starts a single member, and makes a client for it.
-pub(crate) async fn single_member() -> (Cluster, Client) {
-    let cluster = start(1).await;
+pub(crate) async fn single_member() -> (TestCluster, Client) {
+    let cluster = start(1);
     let client = connect(&cluster).await;
     (cluster, client)
 }
@@ -163,7 +149,7 @@ impl FaultProxy {
     }
 
     /// Creates a proxy to the first member, and a client that uses it.
-    pub(crate) async fn with_client(cluster: &Cluster) -> (Self, Client) {
+    pub(crate) async fn with_client(cluster: &TestCluster) -> (Self, Client) {
         let proxy = Self::to(cluster.address(0)).await;
         let config = with_fast_reconnect(patient_config(vec![proxy.endpoint()]));
         (proxy, Client::connect(config).await.expect("a client"))

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use testkit::process::{self, Output};
 
 /// Runs a command line whose words are separated by single spaces.
@@ -24,9 +24,7 @@ fn assert_ends(output: &Output, code: i32, message: &str) {
 
 #[test]
 fn a_doubtful_password_is_kept_with_a_warning_that_does_not_show_it() {
-    let mut config = embedded::config();
-    config.bcrypt_cost = 4;
-    let cluster = Cluster::start("input-passwords", 1, &config);
+    let cluster = TestCluster::start(1).expect("a cluster");
     let run = |line: &str, input: &[u8]| run(&cluster.endpoint(0), &[], line, input);
     assert_ends(&run("user add root:root", b""), 0, "");
     assert_ends(&run("user add ann:", b""), 0, "is empty");
@@ -52,7 +50,7 @@ fn a_doubtful_password_is_kept_with_a_warning_that_does_not_show_it() {
 
 #[test]
 fn a_transaction_is_read_as_it_was_meant_or_with_a_message() {
-    let cluster = Cluster::start("input-txn", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let run = |line: &str, input: &[u8]| run(&cluster.endpoint(0), &[], line, input);
     for (script, stored, message) in [
         ("\u{feff}ver(\"k\") = \"0\"\r\n\r\nput k 'a b'\r\n\r\n\r\n", "a b\n", ""),
@@ -84,9 +82,8 @@ fn a_transaction_is_read_as_it_was_meant_or_with_a_message() {
 #[test]
 fn only_input_that_the_client_cannot_send_is_refused_early() {
     const EARLY: &str = "raise --max-request-bytes";
-    let mut config = embedded::config();
-    config.max_request_bytes = 8 << 20;
-    let cluster = Cluster::start("input-limit", 1, &config);
+    let cluster = TestCluster::start_with(1, |config| config.max_request_bytes = 8 << 20);
+    let cluster = cluster.expect("a cluster");
     let endpoint = cluster.endpoint(0);
     let value = "v".repeat(5 << 20);
     for (line, input) in
@@ -114,7 +111,7 @@ fn only_input_that_the_client_cannot_send_is_refused_early() {
 
 #[test]
 fn a_streamed_range_is_printed_like_any_other() {
-    let cluster = Cluster::start("input-stream", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let run = |line: &str, input: &[u8]| run(&cluster.endpoint(0), &[], line, input);
     let puts: Vec<_> = (0..50).map(|i| format!("put k{i} [{{}}]{i}\n")).collect();
     assert_ends(&run("txn", format!("\n{}\n\n", puts.concat()).as_bytes()), 0, "");

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use rustix::process::{Pid, kill_process_group};
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use testkit::process::{End, Process, Signal, signal_id};
 
 use crate::mock::at;
@@ -67,7 +67,7 @@ fn sigterm_ignoring_job() -> String {
 
 #[test]
 fn a_job_whose_lease_is_revoked_gets_sigterm_and_then_sigkill() {
-    let cluster = Cluster::start("lost-lock", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let endpoint = cluster.endpoint(0);
     let handles_sigterm = LockHolder::start(
         &endpoint,
@@ -84,7 +84,7 @@ fn a_job_whose_lease_is_revoked_gets_sigterm_and_then_sigkill() {
 
 #[test]
 fn a_waiter_that_loses_its_key_fails_with_the_message_of_its_command() {
-    let cluster = Cluster::start("lost-waiter", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let endpoint = cluster.endpoint(0);
     for (line, message) in [
         ("lock a", "Error: mutex: session is expired\n"),
@@ -107,7 +107,7 @@ fn a_waiter_that_loses_its_key_fails_with_the_message_of_its_command() {
 
 #[test]
 fn a_job_ends_when_the_cluster_is_gone() {
-    let mut cluster = Cluster::start("lock-alone", 1, &embedded::config());
+    let mut cluster = TestCluster::start(1).expect("a cluster");
     let holder =
         LockHolder::start(&cluster.endpoint(0), &["a", SHORT_TTL], &sigterm_ignoring_job());
     cluster.stop(0);
@@ -116,7 +116,7 @@ fn a_job_ends_when_the_cluster_is_gone() {
 
 #[test]
 fn a_job_ends_while_etcdctl_is_stopped() {
-    let cluster = Cluster::start("lock-stopped", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let holder =
         LockHolder::start(&cluster.endpoint(0), &["a", SHORT_TTL], &sigterm_ignoring_job());
     holder.etcdctl.signal(Signal::STOP).expect("a signal");
@@ -127,7 +127,7 @@ fn a_job_ends_while_etcdctl_is_stopped() {
 
 #[test]
 fn no_process_of_a_job_is_left_whichever_process_is_killed() {
-    let cluster = Cluster::start("lock-killed", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let start = |name| {
         LockHolder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &sigterm_ignoring_job())
     };
@@ -153,7 +153,7 @@ fn no_process_of_a_job_is_left_whichever_process_is_killed() {
 
 #[test]
 fn a_job_that_exits_keeps_its_exit_code_and_its_daemon() {
-    let cluster = Cluster::start("lock-daemon", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     // The daemon prints a line once the supervisor has exited.
     let daemon = "(while kill -0 $PPID 2>/dev/null; do sleep 0.1; done; echo alive)";
     let job = format!("{STARTED}; {daemon} & exit 7");
@@ -164,7 +164,7 @@ fn a_job_that_exits_keeps_its_exit_code_and_its_daemon() {
 
 #[test]
 fn keep_running_lets_a_job_outlive_its_lease() {
-    let cluster = Cluster::start("lock-kept", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let endpoint = cluster.endpoint(0);
     let job = format!("trap 'exit 0' USR1; {STARTED}; {IDLE}");
     let holder = LockHolder::start(&endpoint, &["a", SHORT_TTL, "--keep-running"], &job);
@@ -178,7 +178,7 @@ fn keep_running_lets_a_job_outlive_its_lease() {
 
 #[test]
 fn keep_alive_fails_when_the_lease_is_gone() {
-    let cluster = Cluster::start("lost-lease", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let endpoint = cluster.endpoint(0);
     for (format, stdout) in
         [("simple", "lease 0000000000000077 expired or revoked.\n"), ("json", "")]

@@ -1,15 +1,14 @@
 //! What `make-mirror` does when its destination is full, or accepts only small requests.
 
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 
 use crate::mock::at;
 
 #[test]
 fn a_full_destination_ends_the_mirror_with_the_cause_and_what_is_missing() {
-    let mut config = embedded::config();
-    let source = Cluster::start("mirror-source", 1, &config);
-    config.quota_backend_bytes = 1;
-    let destination = Cluster::start("mirror-destination", 1, &config);
+    let source = TestCluster::start(1).expect("a cluster");
+    let destination =
+        TestCluster::start_with(1, |config| config.quota_backend_bytes = 1).expect("a cluster");
     let from = source.endpoint(0);
     assert_eq!(at(&[&from], "put a 1").code, 0);
     for (revision, missing) in [(0, "the keys from \"a\" on"), (2, "with --rev=2")] {
@@ -24,10 +23,9 @@ fn a_full_destination_ends_the_mirror_with_the_cause_and_what_is_missing() {
 
 #[test]
 fn a_revision_that_is_too_large_for_the_destination_is_split() {
-    let mut config = embedded::config();
-    let source = Cluster::start("mirror-source", 1, &config);
-    config.max_request_bytes = 1000;
-    let destination = Cluster::start("mirror-destination", 1, &config);
+    let source = TestCluster::start(1).expect("a cluster");
+    let destination =
+        TestCluster::start_with(1, |config| config.max_request_bytes = 1000).expect("a cluster");
     let from = source.endpoint(0);
     let to = destination.endpoint(0);
     let long = "x".repeat(600);

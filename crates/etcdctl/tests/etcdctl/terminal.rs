@@ -6,7 +6,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use testkit::process::output_of;
 use testkit::{PATIENCE, process};
 
@@ -31,7 +31,7 @@ fn a_terminal_gets_the_same_lines_as_a_pipe() {
     if !platform::is_linux() || version.is_err() {
         return testkit::skip("script of util-linux");
     }
-    let cluster = Cluster::start("terminal", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     let etcdctl = env!("CARGO_BIN_EXE_etcdctl");
     let up = format!("'{etcdctl}' --command-timeout 60s --endpoints {}", cluster.endpoint(0));
     let down = format!("'{etcdctl}' --command-timeout 100ms --endpoints '{}'", down());

@@ -34,7 +34,7 @@ fn the_ui_survives_a_member_failure() {
         let busy = ui_server.call("busy", json!({})).await;
         assert!(busy["members"][2]["busy"]["total"].is_object(), "{busy}");
 
-        cluster.stop_async(2).await;
+        cluster.stop(2);
         wait_for_responding(&ui_server, 2).await;
         let mut events = ui_server.open("events", json!({})).await;
         events.find(|line| line["unreachable"] == 1).await;
@@ -56,8 +56,8 @@ fn the_ui_reports_quorum_loss() {
             UiServer::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
                 .await;
         wait_for_responding(&ui_server, 3).await;
-        cluster.stop_async(2).await;
-        cluster.stop_async(1).await;
+        cluster.stop(2);
+        cluster.stop(1);
         let listing = short_timeout.call("list", json!({ "prefix": b64("a/") })).await;
         assert_eq!(listing["error"]["code"], "unavailable");
         eventually_async("the loss of the quorum", async || {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use client::{Client, Config};
-use testkit::etcd::embedded::Cluster;
+use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use tokio::io::{self, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ pub(crate) struct Gate {
 
 impl Gate {
     /// Starts a web UI that reaches the first member through a new gate.
-    pub(crate) async fn with_ui(cluster: &Cluster) -> (Arc<Self>, UiServer) {
+    pub(crate) async fn with_ui(cluster: &TestCluster) -> (Arc<Self>, UiServer) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let config = Config::new([listener.local_addr().expect("an address").to_string()]);
         let gate = Arc::new(Self { state: watch::Sender::new(State::Armed) });

@@ -9,16 +9,16 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use testkit::PATIENCE;
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{self, TestCluster};
 use tokio::net::TcpStream;
 
 /// A client of all members.
-pub(crate) async fn connect(cluster: &Cluster) -> Client {
+pub(crate) async fn connect(cluster: &TestCluster) -> Client {
     Client::connect(Config::new(cluster.endpoints())).await.expect("a client")
 }
 
 /// A web UI with writes enabled, and a client of the same cluster.
-pub(crate) async fn start_ui(cluster: &Cluster) -> (UiServer, Client) {
+pub(crate) async fn start_ui(cluster: &TestCluster) -> (UiServer, Client) {
     let client = connect(cluster).await;
     (UiServer::start(&client, options()).await, client)
 }
@@ -35,8 +35,8 @@ pub(crate) fn options() -> ui::Options {
 }
 
 /// Runs a test with a cluster of this size.
-pub(crate) fn run(size: usize, test: impl AsyncFnOnce(&mut Cluster)) {
-    let mut cluster = Cluster::start("ui", size, &embedded::config());
+pub(crate) fn run(size: usize, test: impl AsyncFnOnce(&mut TestCluster)) {
+    let mut cluster = TestCluster::start(size).expect("a cluster");
     embedded::run(test(&mut cluster));
 }
 

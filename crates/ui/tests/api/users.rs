@@ -2,7 +2,7 @@
 
 use client::{Client, Config, EtcdError};
 use serde_json::{Value, json};
-use testkit::etcd::embedded::Cluster;
+use testkit::etcd::embedded::TestCluster;
 
 use crate::support::{UiServer, b64, connect, field_of_each, options, run};
 
@@ -10,7 +10,7 @@ fn managing(user: Option<&str>) -> ui::Options {
     ui::Options { manage_users: true, user: user.map(str::to_owned), ..options() }
 }
 
-async fn authenticate(cluster: &Cluster, user: &str, password: &str) -> client::Result<Client> {
+async fn authenticate(cluster: &TestCluster, user: &str, password: &str) -> client::Result<Client> {
     let client = Client::connect(Config::new(cluster.endpoints()).user(user, password)).await?;
     client.user_get(user).await?;
     Ok(client)
@@ -18,7 +18,7 @@ async fn authenticate(cluster: &Cluster, user: &str, password: &str) -> client::
 
 /// Enables authentication with the users root and admin, who both have the root role. Returns a web
 /// UI authenticated as admin.
-async fn open_as_admin(cluster: &Cluster) -> UiServer {
+async fn open_as_admin(cluster: &TestCluster) -> UiServer {
     let client = connect(cluster).await;
     let ui_server = UiServer::start(&client, managing(None)).await;
     change(&ui_server, json!({ "action": "add_role", "role": "root" })).await;

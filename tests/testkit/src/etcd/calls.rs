@@ -1,11 +1,10 @@
-//! RPCs to the members of a cluster, whether they are processes or embedded. They block, so async
-//! tests can't make them.
+//! RPCs to the members of a cluster. They block, so async tests can't make them.
 
 use api::etcdserverpb as pb;
 use prost::Message;
 
-use super::{Client, Failure};
-use crate::{Cluster, Member, eventually};
+use super::{Client, Cluster, Failure};
+use crate::eventually;
 
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 
@@ -13,15 +12,9 @@ const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 const FAILED_PRECONDITION: i32 = 9;
 const UNAVAILABLE: i32 = 14;
 
-/// A member that serves etcd's API.
-pub trait Serves: Member {
-    /// The address at which it listens for clients.
-    fn address(&self) -> &str;
-}
-
-impl<M: Serves> Cluster<M> {
+impl Cluster {
     fn connect(&self, index: usize) -> Client {
-        Client::connect(self.server(index).address())
+        self.server(index).client()
     }
 
     pub fn id(&self, index: usize) -> u64 {

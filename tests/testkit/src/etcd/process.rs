@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{Client, Serves, initial_cluster};
+use super::{Client, initial_cluster};
 use crate::files::scratch_root;
 use crate::process::Signal;
 use crate::{End, Member, Place, Process, http, must, program};
@@ -255,12 +255,6 @@ impl Member for Server {
 
     fn stop(self) {
         self.terminate();
-    }
-}
-
-impl Serves for Server {
-    fn address(&self) -> &str {
-        &self.address
     }
 }
 

@@ -7,7 +7,7 @@ use super::{
 use crate::error::Error;
 use crate::{Client, Config, LeaseKeepAlive};
 use api::Error::PermissionDenied;
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{self, Endpoints as _, TestCluster};
 use testkit::{PATIENCE, eventually_async, in_time};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -148,8 +148,8 @@ const TTL: Duration = Duration::from_secs(6000);
 const LEASE: i64 = 7;
 
 /// Starts a single member that has the lease [`LEASE`].
-async fn member_with_lease() -> (Cluster, Client) {
-    let cluster = Cluster::start_async("keep-alive", 1, embedded::config()).await;
+async fn member_with_lease() -> (TestCluster, Client) {
+    let cluster = TestCluster::start(1).expect("a cluster");
     let client = Client::connect(Config::new(cluster.endpoints())).await.expect("a client");
     client.lease_grant(TTL.as_secs().cast_signed()).id(LEASE).await.expect("grant");
     (cluster, client)

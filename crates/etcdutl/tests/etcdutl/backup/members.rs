@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use client::{Compare, Comparison, Put};
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use testkit::{PATIENCE, eventually_async};
 
 use super::support::{BackupProcess, Setup, wait_for};
 
 /// Starts three members. The RPCs of the setup go to the last of them.
-fn start_cluster(setup: &mut Setup) -> Cluster {
-    let cluster = Cluster::start("backup-members", 3, &embedded::config());
+fn start_cluster(setup: &mut Setup) -> TestCluster {
+    let cluster = TestCluster::start(3).expect("a cluster");
     setup.endpoint = cluster.address(2);
     setup.call(async |client| client.get("k").await);
     cluster
@@ -32,17 +32,17 @@ fn create(setup: &Setup, key: &str, value: &str) {
 }
 
 /// The addresses of the first `count` members.
-fn addresses(cluster: &Cluster, count: usize) -> Vec<String> {
+fn addresses(cluster: &TestCluster, count: usize) -> Vec<String> {
     (0..count).map(|number| cluster.address(number)).collect()
 }
 
-fn endpoints_flag(cluster: &Cluster, count: usize) -> String {
+fn endpoints_flag(cluster: &TestCluster, count: usize) -> String {
     format!("--endpoints {}", addresses(cluster, count).join(","))
 }
 
 /// Changes a value in the file of the first member, at a time when it has no checksums.
-fn corrupt(cluster: &mut Cluster) {
-    let path = cluster.data(0).join("member/snap/db");
+fn corrupt(cluster: &mut TestCluster) {
+    let path = cluster.config(0).data_dir.join("member/snap/db");
     wait_for("GOOD-VALUE", || {
         String::from_utf8_lossy(&fs::read(&path).expect("read")).into_owned()
     });
@@ -60,7 +60,7 @@ fn corrupt(cluster: &mut Cluster) {
     for patch in patches {
         file.write_all_at(&patch.bytes, patch.page * u64::from(page_size)).expect("write");
     }
-    cluster.restart(0);
+    cluster.restart(0).expect("a restart");
 }
 
 /// Starts a round-robin load balancer for the endpoints. With the switch on, it drops what they
@@ -183,7 +183,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
 
 /// Starts a backup process that has compared all members. It waits only for a majority of its
 /// endpoints, so two endpoints at which nothing listens make it wait for all three members.
-fn follow_with_known_corruption(setup: &Setup, cluster: &Cluster) -> BackupProcess {
+fn follow_with_known_corruption(setup: &Setup, cluster: &TestCluster) -> BackupProcess {
     let members = endpoints_flag(cluster, 3);
     let unused = [12484, 12485].map(|port| setup.host.address(port)).join(",");
     let timeout = 2 * PATIENCE.as_secs();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::{Client, Config, Put};
-use testkit::etcd::embedded::{self, Cluster};
+use testkit::etcd::embedded::{self, Endpoints as _, TestCluster};
 
 use super::{Depth, ListRequest, read_page};
 use crate::store::{KeySpan, Store};
@@ -90,6 +90,6 @@ async fn compare_with_model(endpoint: String) {
 
 #[test]
 fn pages_add_up_to_the_model() {
-    let cluster = Cluster::start("ui-list", 1, &embedded::config());
+    let cluster = TestCluster::start(1).expect("a cluster");
     embedded::run(compare_with_model(cluster.address(0)));
 }
