@@ -105,8 +105,7 @@ struct ParsedRequest {
 }
 
 fn parse(body: &[u8]) -> Result<ParsedRequest, String> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    let change = serde_json::from_slice(body);
+    let change = serde_json::from_str(&stdio::encoding::decode(body)?);
     let text = |(name, value): (String, Value)| match value {
         Value::String(text) => Ok((name, text)),
         Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),

@@ -157,8 +157,16 @@ fn jwt_provider(
         warn!(keys = ?unknown, "unknown JWT options");
     }
     let jwt = Jwt::new(method, private_key.as_deref(), public_key.as_deref()).inspect_err(|err| {
+        let unreadable_key = match err {
+            KeyError::PrivatePem => private_key.as_deref(),
+            KeyError::PublicPem => public_key.as_deref(),
+            _ => None,
+        };
+        let cause = unreadable_key
+            .filter(|key| key.contains(&0))
+            .map(|_| "the file's encoding is not UTF-8; save it as UTF-8");
         // etcd's error messages do not name the files.
-        error!(error = %err, "priv-key" = option("priv-key"), "pub-key" = option("pub-key"), "problem loading JWT keys");
+        error!(error = %err, cause, "priv-key" = option("priv-key"), "pub-key" = option("pub-key"), "problem loading JWT keys");
     })?;
     Ok(Provider::Signed { jwt, ttl })
 }
