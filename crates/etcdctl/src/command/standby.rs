@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use cobra::{Command, Flag, Kind};
+use platform::Throttle;
 use standby::MemberEntry;
 
 use crate::exit::{ERROR, Exit};
@@ -71,18 +72,12 @@ fn format_staleness(age: Duration) -> String {
     gotext::std_duration(Duration::from_secs(age.as_secs().min(u32::MAX.into()) + 1))
 }
 
-/// A printed reason for waiting.
-struct WaitReport {
-    reason: String,
-    at: Instant,
-}
-
 /// Reports why a step is blocked, times out after `--wait`, and tracks whether the command has
 /// changed anything.
 struct StepTracker {
     step_timeout: Duration,
     last_step_at: Instant,
-    last_report: Option<WaitReport>,
+    wait_throttle: Throttle<Instant, String>,
     /// Set before each request that may change something.
     may_have_changed_cluster: bool,
 }
@@ -94,7 +89,7 @@ impl StepTracker {
         Self {
             step_timeout,
             last_step_at: Instant::now(),
-            last_report: None,
+            wait_throttle: Throttle::new(REMINDER_INTERVAL),
             may_have_changed_cluster: false,
         }
     }
@@ -133,12 +128,8 @@ impl StepTracker {
                 "stopped after --wait; the command can be repeated. Held up by: {reason}"
             )));
         }
-        let last_report = self.last_report.as_ref();
-        if last_report
-            .is_none_or(|last| last.reason != reason || last.at.elapsed() > REMINDER_INTERVAL)
-        {
+        if self.wait_throttle.is_due_for(reason.to_owned(), Instant::now()) {
             output::stderr(&format!("Waiting: {}\n", printable::escape(reason)));
-            self.last_report = Some(WaitReport { reason: reason.to_owned(), at: Instant::now() });
         }
         thread::sleep(RETRY_DELAY);
         Ok(())

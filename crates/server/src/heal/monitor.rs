@@ -11,7 +11,7 @@ use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use cluster::hex;
 use heal::{self, Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions};
-use platform::{Clock, OsClock, OsDisk};
+use platform::{Clock, OsClock, OsDisk, Throttle};
 use replica::Event;
 use replica::boot::Start;
 use tokio::sync::mpsc::error::TrySendError;
@@ -105,7 +105,7 @@ pub(crate) fn start(
         words: config.words(),
         clock: shared.clock,
         started_at: Instant::now(),
-        alarm_logged_at: Instant::now(),
+        alarm_throttle: Throttle::new(LOG_REPEAT_INTERVAL),
         notices: shared.notices.clone(),
         inputs,
         published,
@@ -144,8 +144,7 @@ struct MonitorThread {
     clock: OsClock,
     started_at: Instant,
     words: shell::MemberWords,
-    /// When the alarm was last logged.
-    alarm_logged_at: Instant,
+    alarm_throttle: Throttle<Instant>,
     notices: Notices,
     inputs: Receiver<MonitorInput>,
     published: Receiver<bool>,
@@ -276,13 +275,12 @@ impl MonitorThread {
         {
             log_outcome(outcome);
         }
-        if new_status.alarm.is_some()
-            && (old_status.alarm != new_status.alarm
-                || self.alarm_logged_at.elapsed() > LOG_REPEAT_INTERVAL)
-        {
+        if old_status.alarm != new_status.alarm {
+            self.alarm_throttle.reset();
+        }
+        if new_status.alarm.is_some() && self.alarm_throttle.is_due(Instant::now()) {
             let alarm = self.monitor.alarm(&self.words);
             error!(alarm, "self-heal: this member needs an operator");
-            self.alarm_logged_at = Instant::now();
         }
         state.set_self_heal(new_status);
         state.set_repairs(self.monitor.repairs());

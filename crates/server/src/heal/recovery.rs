@@ -8,7 +8,7 @@ use std::{io, thread};
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
 use heal::{Blocker, HealFiles, Join, Precheck, Round, StartupConfig, StartupRecovery, Step};
-use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile, fs};
+use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile, Throttle, fs};
 use replica::boot::Start;
 use replica::data_dir::{DataDir, StateFile};
 use settings::ExtraSettings;
@@ -244,7 +244,7 @@ impl RecoveryLoop<'_> {
         let report = self.report;
         let to_launch_error = |err| disk_error(files, err);
         let database_bytes = fs::metadata(files.database_path()).map_or(0, |file| file.len());
-        let mut log_throttle = LogThrottle::default();
+        let mut log_throttle = Throttle::new(LOG_REPEAT_INTERVAL);
         loop {
             self.repair_pages().map_err(to_launch_error)?;
             let Self { recovery, querier, runtime, started_at, wal_lock, .. } = &mut self;
@@ -278,7 +278,7 @@ impl RecoveryLoop<'_> {
                     let proposing = self.querier.propose(&url, cluster_id, &message);
                     let error =
                         self.runtime.block_on(proposing).err().map(|cause| cause.to_string());
-                    if log_throttle.is_due(&purpose) {
+                    if log_throttle.is_due_for(purpose.clone(), Instant::now()) {
                         info!(through = url, error, "self-heal: proposed to {purpose}");
                     }
                 }
@@ -294,7 +294,9 @@ impl RecoveryLoop<'_> {
                     let is_in_grace_period =
                         matches!(blocker, Blocker::NotCalled | Blocker::Unasked)
                             && responses.elapsed < self.querier.peer_client.timeout;
-                    if !is_in_grace_period && log_throttle.is_due(&reason) {
+                    if !is_in_grace_period
+                        && log_throttle.is_due_for(reason.clone(), Instant::now())
+                    {
                         let corrupted_range = self
                             .recovery
                             .corrupted_pages()
@@ -332,10 +334,9 @@ impl RecoveryLoop<'_> {
             let bytes = download.bytes;
             let file = HealFiles(self.files.clone()).receive_copy(bytes)?;
             info!(from = url, bytes, "self-heal: copying the database of another member");
-            let mut logged_at = Instant::now();
+            let mut throttle = Throttle::starting_at(Instant::now(), LOG_REPEAT_INTERVAL);
             let write = download.finish(|chunk, offset| {
-                if logged_at.elapsed() > LOG_REPEAT_INTERVAL {
-                    logged_at = Instant::now();
+                if throttle.is_due(Instant::now()) {
                     info!("copied-bytes" = offset, bytes, "self-heal: still copying the database");
                 }
                 file.write_all_at(chunk, offset)
@@ -379,30 +380,5 @@ fn log_start_mode(start_mode: &Start) {
             );
         }
         Start::Ordinary | Start::Forced | Start::Founder | Start::First(_) => {}
-    }
-}
-
-/// The line that was logged last, and when.
-struct LoggedLine {
-    line: String,
-    logged_at: Instant,
-}
-
-/// Limits how often the same line is repeated.
-#[derive(Default)]
-struct LogThrottle {
-    last: Option<LoggedLine>,
-}
-
-impl LogThrottle {
-    fn is_due(&mut self, line: &str) -> bool {
-        let is_due = match &self.last {
-            Some(last) => last.line != line || last.logged_at.elapsed() > LOG_REPEAT_INTERVAL,
-            None => true,
-        };
-        if is_due {
-            self.last = Some(LoggedLine { line: line.to_owned(), logged_at: Instant::now() });
-        }
-        is_due
     }
 }

@@ -8,7 +8,7 @@ use api::http::PeerEndpoint;
 use cluster::{Cluster, hex};
 use metrics::Metrics;
 use parking_lot::{Mutex, MutexGuard};
-use platform::{OsDisk, uptime};
+use platform::{OsDisk, Throttle, uptime};
 use prometheus::IntGauge;
 use rpc::State;
 use standby::succession::Successor;
@@ -78,7 +78,7 @@ impl SharedDetector {
         let reporter = Reporter {
             metrics,
             gauge: None,
-            last_warning: None,
+            throttle: Throttle::new(LOG_REPEAT_INTERVAL),
             persisted_successor,
             has_persist_failed: false,
         };
@@ -132,19 +132,13 @@ impl SharedDetector {
     }
 }
 
-/// A logged warning about a successor.
-#[derive(Clone, Copy)]
-struct Warning {
-    successor_id: u64,
-    logged_at: Duration,
-}
-
 /// Keeps the file, the metric and the log in step with the failover detector.
 struct Reporter {
     metrics: Arc<Metrics>,
     /// Until there is a successor, the member has only etcd's metrics.
     gauge: Option<IntGauge>,
-    last_warning: Option<Warning>,
+    /// Its subject is the ID of the successor.
+    throttle: Throttle<Duration, u64>,
     persisted_successor: Option<Successor>,
     /// Whether the last attempt to persist the result failed.
     has_persist_failed: bool,
@@ -161,19 +155,12 @@ impl Reporter {
             let gauge = self.gauge.get_or_insert_with(|| register_gauge(&self.metrics));
             gauge.set(i64::from(successor_id.is_some()));
         }
-        let now = uptime();
-        match (successor_id, self.last_warning) {
-            (None, None) => {}
-            (None, Some(Warning { successor_id: previous, .. })) => {
-                info!("successor-cluster-id" = hex(previous), "standby: the takeover was undone");
-                self.last_warning = None;
-            }
-            (Some(successor_id), Some(Warning { successor_id: logged_id, logged_at }))
-                if successor_id == logged_id && now < logged_at + LOG_REPEAT_INTERVAL => {}
-            (Some(successor_id), _) => {
+        if let Some(successor_id) = successor_id {
+            if self.throttle.is_due_for(successor_id, uptime()) {
                 log_successor(successor_id, state.is_superseded());
-                self.last_warning = Some(Warning { successor_id, logged_at: now });
             }
+        } else if let Some(previous) = self.throttle.reset() {
+            info!("successor-cluster-id" = hex(previous), "standby: the takeover was undone");
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use metrics::Metrics;
+use platform::Throttle;
 use prometheus::{IntGaugeVec, Opts};
 use rpc::State;
 use standby::Shortage;
@@ -29,7 +30,7 @@ pub(super) async fn monitor(
     let gauges = IntGaugeVec::new(Opts::new(Shortage::METRIC, help), &["cause"]);
     let gauges = gauges.expect("the names are valid");
     metrics.show(vec![Box::new(gauges.clone())]);
-    let mut log_again_at = Instant::now();
+    let mut throttle = Throttle::new(LOG_REPEAT_INTERVAL);
     let is_voter =
         || state.cluster().member(state.member_id).is_some_and(|member| !member.is_learner);
     while !is_voter() {
@@ -42,21 +43,17 @@ pub(super) async fn monitor(
             } else {
                 None
             };
-        let previous_shortage =
-            std::mem::replace(&mut *context.standby.shortage(), current_shortage);
+        *context.standby.shortage() = current_shortage;
         for shortage in Shortage::ALL {
             gauges
                 .with_label_values(&[shortage.label()])
                 .set(i64::from(current_shortage == Some(shortage)));
         }
         match current_shortage {
-            Some(shortage)
-                if current_shortage != previous_shortage || Instant::now() >= log_again_at =>
-            {
+            Some(shortage) if throttle.is_due_for(shortage, Instant::now()) => {
                 warn!(advice = shortage.advice(), "standby: this member has no space: {shortage}");
-                log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
             }
-            None if previous_shortage.is_some() => info!("standby: this member has space again"),
+            None if throttle.reset().is_some() => info!("standby: this member has space again"),
             _ => {}
         }
         sleep(CHECK_INTERVAL).await;
