@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use cluster::hex;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use heal::{self, Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions};
 use platform::{Clock, OsClock, OsDisk, Throttle};
 use replica::Event;
 use replica::boot::Start;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use super::hash_check::HashChecker;
@@ -166,25 +166,21 @@ impl MonitorThread {
     /// is running on data that predates the replacement.
     async fn on_removed(&mut self) {
         let local_cluster = self.hash_checker.requests.state.cluster();
-        let mut in_flight = JoinSet::new();
+        let querier = &self.hash_checker.querier;
+        // This order ensures that a successor added between the two responses is not missed.
+        let is_replaced = async |url: &String| {
+            let report = querier.fetch_report(url).await;
+            if report.is_some_and(|report| report.keeps_place_of(&local_cluster)) {
+                return true;
+            }
+            let remote_cluster = querier.peer_client.members(url).await;
+            remote_cluster.is_ok_and(|remote| heal::is_replaced(&local_cluster, &remote))
+        };
         let peers = local_cluster.members().filter(|member| member.id != local_cluster.local_id());
-        for url in peers.flat_map(|member| member.peer_urls.clone()) {
-            let querier = self.hash_checker.querier.clone();
-            let local_cluster = local_cluster.clone();
-            in_flight.spawn(async move {
-                // This order ensures that a successor added between the two responses is not
-                // missed.
-                querier
-                    .fetch_report(&url)
-                    .await
-                    .is_some_and(|heal_report| heal_report.keeps_place_of(&local_cluster))
-                    || querier.peer_client.members(&url).await.is_ok_and(|remote_cluster| {
-                        heal::is_replaced(&local_cluster, &remote_cluster)
-                    })
-            });
-        }
-        while let Some(result) = in_flight.join_next().await {
-            if matches!(result, Ok(true)) {
+        let urls = peers.flat_map(|member| &member.peer_urls);
+        let mut responses: FuturesUnordered<_> = urls.map(|url| is_replaced(url)).collect();
+        while let Some(is_replaced) = responses.next().await {
+            if is_replaced {
                 let reason = "the data directory is from before this member's last replacement";
                 super::restart(reason, self.monitor.record_loss(Loss::Membership, reason));
             }

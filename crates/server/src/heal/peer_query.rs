@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use api::http::PeerEndpoint;
 use bytes::Bytes;
 use cluster::{Cluster, Contact, Member, PeerRelease};
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use heal::{Answer, PeerHash, PeerReport, PeerResponses, Precheck, Round};
 use mvcc::KvHash;
 use platform::OsDisk;
 use replica::TimeLimits;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
 
@@ -87,19 +88,15 @@ impl PeerQuerier {
         urls: BTreeSet<String>,
         hash_target: Option<HashTarget>,
     ) -> QueryResults {
-        let mut in_flight = JoinSet::new();
-        for url in urls {
-            let querier = self.clone();
-            in_flight.spawn(async move {
-                let result = querier.query_member(&url).await;
-                let started_at = Instant::now();
-                let membership = result.as_ref().ok().map(|response| &response.body);
-                let report = querier.fetch_responder_hash(&url, membership, hash_target).await;
-                (url, result, report, started_at.elapsed())
-            });
-        }
+        let query = |url: String| async move {
+            let result = self.query_member(&url).await;
+            let started_at = Instant::now();
+            let membership = result.as_ref().ok().map(|response| &response.body);
+            let report = self.fetch_responder_hash(&url, membership, hash_target).await;
+            (url, result, report, started_at.elapsed())
+        };
         let mut results = QueryResults::default();
-        for (url, result, report, hash_duration) in in_flight.join_all().await {
+        for (url, result, report, hash_duration) in join_all(urls.into_iter().map(query)).await {
             results.hash_duration = results.hash_duration.max(hash_duration);
             results.responses.peer_responses.extend(report.map(|report| (url.clone(), report)));
             if !matches!(result, Err(PeerHttpError::Unreachable(_))) {
@@ -127,14 +124,9 @@ impl PeerQuerier {
 
     /// Records in `responses` which peers run quorate, which are standbys, and the cluster version.
     pub(super) async fn query_releases(&self, urls: BTreeSet<String>, responses: &mut Round) {
-        let mut in_flight = JoinSet::new();
-        for url in urls {
-            let peer_client = self.peer_client.clone();
-            in_flight.spawn(async move {
-                peer_client.version(&url).await.map(|version| (url, version))
-            });
-        }
-        for (url, response) in in_flight.join_all().await.into_iter().flatten() {
+        let versions = join_all(urls.iter().map(|url| self.peer_client.version(url))).await;
+        for (url, response) in urls.into_iter().zip(versions) {
+            let Ok(response) = response else { continue };
             let is_healing = response.status == 503
                 && [NO_DATA_MESSAGE, JOINING_MESSAGE, HEALING_MESSAGE]
                     .contains(&response.text.trim());
@@ -156,20 +148,17 @@ impl PeerQuerier {
     ) -> BTreeMap<String, PeerReport> {
         let started_at = Instant::now();
         let mut pending_urls = BTreeSet::from_iter(precheck_state.urls());
-        let mut in_flight = JoinSet::new();
-        for url in pending_urls.clone() {
-            let querier = self.clone();
-            in_flight.spawn(async move { (querier.fetch_report(&url).await, url) });
-        }
+        let query = |url: String| async move { (self.fetch_report(&url).await, url) };
+        let mut in_flight: FuturesUnordered<_> = pending_urls.iter().cloned().map(query).collect();
         let mut reports = BTreeMap::new();
         loop {
             let next = if precheck_state.is_in_doubt(&reports, &pending_urls) {
-                in_flight.join_next().await
+                in_flight.next().await
             } else {
                 let remaining = TimeLimits::GRACE.saturating_sub(started_at.elapsed());
-                timeout(remaining, in_flight.join_next()).await.ok().flatten()
+                timeout(remaining, in_flight.next()).await.ok().flatten()
             };
-            let Some(Ok((heal_report, url))) = next else { return reports };
+            let Some((heal_report, url)) = next else { return reports };
             pending_urls.remove(&url);
             reports.extend(heal_report.map(|heal_report| (url, heal_report)));
         }

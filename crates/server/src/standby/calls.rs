@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::AlarmType;
 use cluster::{Contact, Member};
+use futures_util::future::join_all;
 use rpc::{StandbyCall, State};
 use standby::takeover::Plan;
 use standby::{Announcement, FailoverRejection, Listing, MemberEntry, Report};
@@ -82,13 +83,13 @@ async fn report(
     let state = &requests.state;
     let peer_client = PeerHttpClient::new(&requests.tls, context.limits.request());
     let deadline = Instant::now() + context.limits.short_request().min(REPORT_TIMEOUT_MAX);
-    let in_flight: JoinSet<_> = members
-        .into_iter()
-        .map(|member| query_member(member, Arc::clone(state), peer_client.clone(), deadline))
-        .collect();
-    let has_quorum = timeout_at(deadline, lag::read(context, requests)).await.unwrap_or(false);
-    let disk_fault = if has_quorum { None } else { find_disk_fault(context).await };
-    let mut responses = in_flight.join_all().await;
+    let query = |member| query_member(member, state, &peer_client, deadline);
+    let check_quorum = async {
+        let has_quorum = timeout_at(deadline, lag::read(context, requests)).await.unwrap_or(false);
+        (has_quorum, if has_quorum { None } else { find_disk_fault(context).await })
+    };
+    let (mut responses, (has_quorum, disk_fault)) =
+        tokio::join!(join_all(members.into_iter().map(query)), check_quorum);
     responses.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
     let (members, member_lists): (Vec<MemberEntry>, Vec<Option<Listing>>) =
         responses.into_iter().unzip();
@@ -155,12 +156,12 @@ async fn persist_announcement(
 /// A standby that has left for a failover is not connected, so such members have until `deadline`.
 async fn query_member(
     member_status: MemberEntry,
-    state: Arc<State>,
-    peer_client: PeerHttpClient,
+    state: &State,
+    peer_client: &PeerHttpClient,
     deadline: Instant,
 ) -> (MemberEntry, Option<Listing>) {
     let member = Member::from(member_status.clone());
-    let is_expected = || Instant::now() < deadline || is_connected(&state, member.id);
+    let is_expected = || Instant::now() < deadline || is_connected(state, member.id);
     let response = wait_while_expected(peer_client.version_of(&member, false), is_expected).await;
     let standby_status = match response {
         Some(Ok(response)) => response.contact,
