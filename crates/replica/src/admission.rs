@@ -394,8 +394,8 @@ impl<C: Call> Admission<C> {
         let write = self.writes.remove(&id)?;
         self.window.release(write.grant, write.call.flow());
         self.window_scaler.forget(id);
-        // Another member with the same low bits in its ID can cause a reply under the ID of a write
-        // that is still queued.
+        // Only a write that waits or is in doubt has a location. Even a queued one can get a reply,
+        // if another member has the same low bits in its ID and proposes under the write's ID.
         if matches!(write.grant, Grant::None | Grant::InDoubt(_)) {
             self.remove_location(write.call.key());
         }

@@ -151,21 +151,22 @@ impl Directory {
     async fn scan(self: &Arc<Self>, store: &Store, id: TimelineId) -> Result<Listing> {
         let dir = self.root.join(id.to_string());
         let mut sorter = Sorter::new(&store.scratch);
-        let mut remaining = store.on_disk(id, move || if_found(fs::read_dir(dir))).await?;
-        while let Some(mut files) = remaining.take() {
-            let this = Arc::clone(self);
-            let reading = move || Ok((this.read_names(&mut files)?, files));
-            let (entries, files) = store.on_disk(id, reading).await?;
-            if entries.len() == PAGE_ENTRIES {
-                remaining = Some(files);
+        if let Some(mut files) = store.on_disk(id, move || if_found(fs::read_dir(dir))).await? {
+            let mut is_last_page = false;
+            while !is_last_page {
+                // Another thread reads each page, so it takes the open directory and returns it.
+                let this = Arc::clone(self);
+                let page;
+                (page, files) = store.on_disk(id, move || this.read_names(files)).await?;
+                is_last_page = page.len() < PAGE_ENTRIES;
+                sorter = store.sort(sorter, page).await?;
             }
-            sorter = store.sort(sorter, entries).await?;
         }
         store.run_blocking(|_| sorter.finish()).await
     }
 
     /// Reads the next page of names, without sizes.
-    fn read_names(&self, files: &mut ReadDir) -> io::Result<Vec<Entry>> {
+    fn read_names(&self, mut files: ReadDir) -> io::Result<(Vec<Entry>, ReadDir)> {
         let mut entries = Vec::new();
         while entries.len() < PAGE_ENTRIES
             && let Some(file) = files.next().transpose()?
@@ -181,7 +182,7 @@ impl Directory {
                 }
             }
         }
-        Ok(entries)
+        Ok((entries, files))
     }
 
     /// Removes the old temporary files of killed writers that scans have found.

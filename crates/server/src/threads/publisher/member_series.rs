@@ -35,21 +35,13 @@ impl MemberSeries {
         }
         self.removed.extend(self.current.difference(&current));
         self.current = current;
-        let known_peers = &metrics.network_known_peers;
-        let alarms = &metrics.debugging_server_alarms;
-        let labels = |id| [hex(local_id), hex(id)];
-        // A removal fails only if there is no such series.
-        for id in self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX)) {
-            let _ = known_peers.remove_label_values(&labels(id));
-            for kind in ALARM_TYPES {
-                let alarm = [hex(id), kind.to_owned()];
-                if alarms.with_label_values(&alarm).get() == 0 {
-                    let _ = alarms.remove_label_values(&alarm);
-                }
-            }
+        let excess = self.removed.len().saturating_sub(REMOVED_MAX);
+        for id in self.removed.drain(..excess) {
+            remove_series(metrics, local_id, id);
         }
         for id in self.removed.iter().chain(&self.current) {
-            known_peers.with_label_values(&labels(*id)).set(self.current.contains(id).into());
+            let known = metrics.network_known_peers.with_label_values(&[hex(local_id), hex(*id)]);
+            known.set(self.current.contains(id).into());
         }
     }
 
@@ -67,6 +59,19 @@ impl MemberSeries {
         }
         for alarm in active {
             gauge.with_label_values(&alarm_labels(alarm)).set(1);
+        }
+    }
+}
+
+/// Removes a member's series, except those of its active alarms.
+fn remove_series(metrics: &Metrics, local_id: u64, id: u64) {
+    // A removal fails only if there is no such series.
+    let _ = metrics.network_known_peers.remove_label_values(&[hex(local_id), hex(id)]);
+    let alarms = &metrics.debugging_server_alarms;
+    for kind in ALARM_TYPES {
+        let labels = [hex(id), kind.to_owned()];
+        if alarms.with_label_values(&labels).get() == 0 {
+            let _ = alarms.remove_label_values(&labels);
         }
     }
 }
