@@ -13,10 +13,10 @@ use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use client::{Client, Put};
 use harness::Outcome;
-use tokio::task::JoinSet;
 use workload::Values;
 
 use crate::cluster::MeasuredCluster;
+use crate::keys::call_all;
 use crate::memory::Sampler;
 use crate::pace::block_on;
 use crate::rounds::{Measurement, Result, Setup, measurement, our_medians};
@@ -120,22 +120,17 @@ impl Ballast {
     /// Writes each object, and then every fourth one again.
     async fn write(&self, client: &Client) -> Result {
         let writes = self.keys + self.keys / 4;
-        let mut running = JoinSet::new();
-        for first in (0..writes).step_by(TXN_PUTS as usize) {
+        let transactions = (0..writes).step_by(TXN_PUTS as usize).map(|first| {
             let puts = (first..writes.min(first + TXN_PUTS)).map(|stamp| {
                 let number = stamp.checked_sub(self.keys).map_or(stamp, |rewrite| 4 * rewrite);
                 Put::new(Self::key(number), self.values.make(stamp, VALUE_BYTES))
             });
-            running.spawn(puts.fold(client.txn(), |txn, put| txn.then(put)).into_future());
-            if running.len() == MAX_IN_FLIGHT {
-                running.join_next().await.transpose()?.transpose()?;
-            }
             if first % 200_000 == 0 {
                 eprintln!("bench:   {first} of {writes} objects written");
             }
-        }
-        running.join_all().await.into_iter().try_for_each(|result| result.map(drop))?;
-        Ok(())
+            puts.fold(client.txn(), |txn, put| txn.then(put))
+        });
+        call_all(MAX_IN_FLIGHT, transactions).await
     }
 
     /// Counts the objects, and compares some with their last write.

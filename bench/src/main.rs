@@ -17,6 +17,7 @@ mod counters;
 mod device;
 mod failures;
 mod filled;
+mod keys;
 mod kubernetes;
 mod large;
 mod leases;

@@ -13,11 +13,11 @@ use workload::Values;
 
 use crate::Row;
 use crate::cluster::MeasuredCluster;
+use crate::keys::{KEY_PREFIX, VALUE, key, write};
 use crate::memory::Sampler;
 use crate::pace::block_on;
 use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::{self, Summary};
-use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 
 const LARGE_BYTES: usize = 1_000_000;
 /// The light client goes on for this long after a deletion, since the member may finish its work

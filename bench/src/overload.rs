@@ -18,11 +18,11 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use crate::cluster::MeasuredCluster;
+use crate::keys::{KEY_PREFIX, VALUE, key, write};
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::{self, Summary};
-use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 use crate::{Row, Side};
 
 const MEMBERS: usize = 3;

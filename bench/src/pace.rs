@@ -5,13 +5,17 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::rounds::Result;
-use crate::upkeep::runtime;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(crate) fn runtime() -> std::io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}
 
 /// Runs a future on this thread, where it can spawn local tasks.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {

@@ -9,9 +9,9 @@ use workload::list;
 
 use crate::Row;
 use crate::cluster::MeasuredCluster;
+use crate::keys::{KEY_PREFIX, VALUE, key, write};
 use crate::pace::block_on;
 use crate::rounds::{Measurement, Result, Setup, measurement};
-use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 
 /// A list is given up after this time. If each page counts the remaining keys, a million keys take
 /// many minutes.

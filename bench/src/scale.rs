@@ -13,6 +13,7 @@ use harness::tools::Tools;
 
 use self::fill::Data;
 use self::member::MemberUnderTest;
+use crate::pace::runtime;
 use crate::rounds::Setup;
 use crate::{Side, digits};
 
@@ -180,8 +181,7 @@ fn with_client<T>(
     endpoint: &str,
     calls: impl AsyncFnOnce(&client::Client) -> Result<T>,
 ) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         calls(&client::Client::connect(client::Config::new([endpoint])).await?).await
     })
 }

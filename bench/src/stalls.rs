@@ -9,10 +9,10 @@ use workload::Values;
 
 use crate::Row;
 use crate::cluster::MeasuredCluster;
+use crate::keys::{MAX_IN_FLIGHT, call_all, key};
 use crate::pace::block_on;
 use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::{self, Summary, Write};
-use crate::upkeep::{call_all, key};
 
 const VALUE_BYTES: usize = 8000;
 
@@ -59,7 +59,7 @@ async fn load(cluster: &MeasuredCluster, keys: u64) -> Result {
     let client = cluster.connect(0).await?;
     let values = Values::new(1);
     let put = |number| Put::new(key(number), values.make(number, VALUE_BYTES));
-    call_all((0..keys).map(|number| client.txn().then(put(number)))).await
+    call_all(MAX_IN_FLIGHT, (0..keys).map(|number| client.txn().then(put(number)))).await
 }
 
 async fn defragment(cluster: &MeasuredCluster) -> Result<Duration> {

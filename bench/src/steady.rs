@@ -13,9 +13,9 @@ use client::{Client, Code};
 use workload::list;
 
 use crate::cluster::MeasuredCluster;
+use crate::keys::{VALUE, connect, key};
 use crate::pace::{block_on, on_schedule};
 use crate::rounds::Result;
-use crate::upkeep::{VALUE, connect, key};
 
 /// The time between two writes of the light client.
 const INTERVAL: Duration = Duration::from_millis(5);

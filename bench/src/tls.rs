@@ -15,6 +15,7 @@ use super::{
     Comparison, Load, Measurements, Row, Setup, Side, benchmark, cpu_seconds, drive, load,
     read_report, settle,
 };
+use crate::pace::runtime;
 
 /// The maximum CPU time that quorate may need, as a fraction of etcd's.
 const PUT_MAX: f64 = 1.0 / 4.0;
@@ -124,8 +125,7 @@ impl TlsServer<'_> {
     fn handshakes(&self, count: usize) -> Result<f64, String> {
         let connector = self.certificates.connector("unnamed")?;
         let address = self.server.endpoint();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|e| e.to_string())?;
+        let runtime = runtime().map_err(|e| e.to_string())?;
         let before = cpu_seconds(self.server.pid())?;
         runtime.block_on(async {
             let mut callers = JoinSet::new();

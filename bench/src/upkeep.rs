@@ -7,20 +7,16 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use client::{Client, Config};
 use harness::Outcome;
 use harness::server::{Member, Server};
 use harness::tools::Tools;
-use tokio::runtime::{Builder, Runtime};
 
 use self::work::{Target, Work};
-pub(crate) use self::work::{call_all, write};
+use crate::keys::connect;
+use crate::pace::runtime;
 use crate::rounds::Setup;
 use crate::steady::{percentiles, puts_and_reads_during};
 use crate::{Side, digits, median};
-
-pub(crate) const KEY_PREFIX: &str = "/keys/";
-pub(crate) const VALUE: [u8; 256] = [b'v'; 256];
 
 /// How far maintenance may raise the p99.9 of puts above its idle value.
 const SLOWDOWN_MAX: f64 = 1.5;
@@ -90,8 +86,8 @@ fn measure(side: &Side, dir: &Path, size: &Size) -> Result<Vec<Measurements>, St
     let member = Member::new(dir.join(format!("upkeep-{}", side.name)));
     let _server = Server::start(&side.binary, &member, &[])?;
     let target = Target { binary: &side.binary, member: &member, keys: size.keys };
-    let runtime = runtime()?;
-    let client = runtime.block_on(connect(&member.endpoint()))?;
+    let runtime = runtime().map_err(|err| err.to_string())?;
+    let client = runtime.block_on(connect(&member.endpoint())).map_err(|err| err.to_string())?;
     eprintln!("bench: {} keys in {}", size.keys, side.name);
     runtime.block_on(target.fill(&client)).map_err(|err| err.to_string())?;
     let mut rounds = Work::ALL.map(|_| Vec::new());
@@ -143,19 +139,4 @@ impl Measurements {
     fn cells(&self) -> String {
         [self.puts, self.reads].map(|measurements| measurements.map(digits).join(" | ")).join(" | ")
     }
-}
-
-/// A key of 32 bytes.
-pub(crate) fn key(number: u64) -> String {
-    format!("{KEY_PREFIX}{number:026}")
-}
-
-pub(crate) fn runtime() -> Result<Runtime, String> {
-    Builder::new_current_thread().enable_all().build().map_err(|err| err.to_string())
-}
-
-pub(crate) async fn connect(endpoint: &str) -> Result<Client, String> {
-    let client = Client::connect(Config::new([endpoint])).await.map_err(|err| err.to_string())?;
-    client.get("/").await.map_err(|err| err.to_string())?;
-    Ok(client)
 }

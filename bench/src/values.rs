@@ -9,9 +9,9 @@ use workload::Values;
 
 use crate::Row;
 use crate::cluster::MeasuredCluster;
+use crate::keys::key;
 use crate::pace::block_on;
 use crate::rounds::{Measurement, Result, Setup, measurement};
-use crate::upkeep::key;
 
 /// The size of a pod, and that of a large custom resource.
 const VALUE_KILOBYTES: [usize; 2] = [10, 500];

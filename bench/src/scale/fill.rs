@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use client::{Client, Put};
 use harness::server::{Member, Server};
 use platform::OsDisk;
-use tokio::task::JoinSet;
 
 use super::{Result, with_client};
+use crate::keys::call_all;
 
 const TXN_PUTS: u64 = 100;
 const MAX_IN_FLIGHT: usize = 4;
@@ -44,17 +44,12 @@ impl Data {
     }
 
     async fn send(self, client: &Client) -> Result {
-        let mut running = JoinSet::new();
-        for first in (0..self.keys + self.keys / 10).step_by(TXN_PUTS as usize) {
-            let puts = (first..first + TXN_PUTS).map(|count| self.put(count));
-            running.spawn(puts.fold(client.txn(), |txn, put| txn.then(put)).into_future());
-            if running.len() == MAX_IN_FLIGHT {
-                running.join_next().await.transpose()?.transpose()?;
-            }
-        }
-        for result in running.join_all().await {
-            result?;
-        }
+        let transactions =
+            (0..self.keys + self.keys / 10).step_by(TXN_PUTS as usize).map(|first| {
+                let puts = (first..first + TXN_PUTS).map(|count| self.put(count));
+                puts.fold(client.txn(), |txn, put| txn.then(put))
+            });
+        call_all(MAX_IN_FLIGHT, transactions).await?;
         // A download begins when the backend has caught up with the Raft log. The puts lead to a
         // Raft snapshot after that.
         for _ in 0..2 {

@@ -1,6 +1,5 @@
 //! The kinds of maintenance, and the data that each one needs.
 
-use std::error::Error;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,17 +7,11 @@ use std::time::{Duration, Instant};
 use client::{Client, Put};
 use harness::process;
 use harness::server::{Member, Server, initial_cluster};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{VALUE, key};
+use crate::keys::{MAX_IN_FLIGHT, TXN_PUTS, VALUE, call_all, key, write};
+use crate::rounds::Result;
 
-type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
-
-/// The maximum number of operations that a transaction may have by default.
-const TXN_PUTS: usize = 128;
-/// The number of calls that are in flight at once while data is written.
-const MAX_IN_FLIGHT: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Long enough to attach all keys to their leases before the first lease expires.
 const LEASE_TTL: Duration = Duration::from_secs(6);
@@ -86,7 +79,11 @@ impl Target<'_> {
             Work::Expiry => {
                 let first_expiry = Instant::now() + LEASE_TTL;
                 let ttl = LEASE_TTL.as_secs().cast_signed();
-                call_all((1..=self.leases()).map(|id| client.lease_grant(ttl).id(id))).await?;
+                call_all(
+                    MAX_IN_FLIGHT,
+                    (1..=self.leases()).map(|id| client.lease_grant(ttl).id(id)),
+                )
+                .await?;
                 let puts = (0..self.leases() * 10).map(|number| {
                     Put::new(format!("/leased/{number:024}"), VALUE).lease(number / 10 + 1)
                 });
@@ -173,29 +170,4 @@ pub(super) fn set_idle_priority() -> std::result::Result<(), String> {
     let mut chrt = Command::new("chrt");
     chrt.args(["--idle", "--pid", "0"]).args(thread.file_name());
     process::run(&mut chrt, b"", Duration::from_secs(10))?.success("chrt").map(drop)
-}
-
-/// Writes keys, and waits until the member has had time to commit them to the backend.
-pub(crate) async fn write(client: &Client, puts: impl Iterator<Item = Put>) -> Result {
-    let mut puts = puts.peekable();
-    let transactions = std::iter::from_fn(|| {
-        puts.peek()?;
-        Some(puts.by_ref().take(TXN_PUTS).fold(client.txn(), |txn, put| txn.then(put)))
-    });
-    call_all(transactions).await?;
-    sleep(Duration::from_secs(1)).await;
-    Ok(())
-}
-
-pub(crate) async fn call_all<T: Send + 'static>(
-    calls: impl Iterator<Item: IntoFuture<Output = client::Result<T>, IntoFuture: Send + 'static>>,
-) -> Result {
-    let mut running = JoinSet::new();
-    for call in calls {
-        if running.len() == MAX_IN_FLIGHT {
-            running.join_next().await.transpose()?.transpose()?;
-        }
-        running.spawn(call.into_future());
-    }
-    Ok(running.join_all().await.into_iter().try_for_each(|result| result.map(drop))?)
 }
