@@ -9,7 +9,6 @@ use std::slice;
 use bytes::Bytes;
 
 use crate::Bucket;
-use crate::reader::is_below;
 
 /// The number of deletions that take about 50 µs.
 const DELETES_PER_STEP: usize = 64;
@@ -275,4 +274,9 @@ impl Ord for Key {
     fn cmp(&self, other: &Self) -> Ordering {
         self.as_slice().cmp(other.as_slice())
     }
+}
+
+/// Whether `key < to`; an empty `to` means that the range has no upper bound.
+pub(crate) fn is_below(key: &[u8], to: &[u8]) -> bool {
+    to.is_empty() || key < to
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 use parking_lot::{RwLock, RwLockWriteGuard};
 
-use crate::overlay::Overlay;
+use crate::overlay::{Overlay, is_below};
 use crate::{Bucket, Error};
 
 /// The minimum number of keys for a batched lookup, which costs a few allocations.
@@ -360,9 +360,4 @@ impl<'a> FileCursor<'a> {
     fn apply_upper_bound(&mut self) {
         self.head = self.head.filter(|item| is_below(item.key, self.to));
     }
-}
-
-/// Whether `key < to`; an empty `to` means that the range has no upper bound.
-pub(crate) fn is_below(key: &[u8], to: &[u8]) -> bool {
-    to.is_empty() || key < to
 }

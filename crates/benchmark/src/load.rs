@@ -11,18 +11,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::report::{Recorder, Report, Stopwatch};
-use crate::session::Failure;
+use crate::session::{Failure, Workload};
 
 /// The number of shards over which the clients' measurements are spread, to reduce lock contention.
 const SHARDS: usize = 16;
-
-/// The number of requests, and their rate.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Workload {
-    pub(crate) total: u64,
-    /// Requests per second; 0 means no limit.
-    pub(crate) rate: u64,
-}
 
 /// Schedules the requests at a rate.
 #[derive(Clone, Copy, Debug)]

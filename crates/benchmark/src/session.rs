@@ -10,7 +10,6 @@ use std::time::Duration;
 use client::{Client, Config, Tls};
 use cobra::Input;
 
-use crate::load::Workload;
 use crate::report::{Precision, Report};
 
 /// Why a command failed. It is printed to standard error, and the exit code is 1.
@@ -27,6 +26,14 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
+}
+
+/// The number of requests, and their rate.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Workload {
+    pub(crate) total: u64,
+    /// Requests per second; 0 means no limit.
+    pub(crate) rate: u64,
 }
 
 struct Credentials {

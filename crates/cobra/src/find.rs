@@ -1,11 +1,25 @@
 //! Finds the command that a command line names. Flags may come before and between the names of
 //! commands, so the search must know which flags take the next word as their value.
 
-use crate::command::{COMPLETE, COMPLETE_NO_DESC, Node, ResolvedCommand};
-use crate::flag::{Flag, Kind};
+use crate::command::{COMPLETE, COMPLETE_NO_DESC, Node};
+use crate::flag::{Flag, HELP, Kind};
 use crate::go;
 use crate::spelling::edit_distance;
 use crate::usage;
+
+/// The command that was found for a command line.
+pub(crate) struct ResolvedCommand<'p, A: 'static> {
+    /// The commands from the root to this one.
+    pub(crate) path: Vec<&'p Node<A>>,
+    /// The words of the command line, without the names of commands.
+    pub(crate) args: Vec<Vec<u8>>,
+}
+
+impl<'p, A> ResolvedCommand<'p, A> {
+    pub(crate) fn last(&self) -> &'p Node<A> {
+        self.path.last().expect("a path has its root")
+    }
+}
 
 /// Descends from the root as long as a word names a subcommand.
 ///
@@ -55,7 +69,7 @@ fn known_flags<A>(path: &[&Node<A>]) -> Vec<Flag> {
         flags.extend(node.command.persistent);
     }
     if ancestors.is_empty() {
-        flags.push(usage::HELP);
+        flags.push(HELP);
     }
     flags
 }

@@ -61,6 +61,9 @@ pub struct Flag {
     pub is_directory: bool,
 }
 
+/// The flag `--help`, which every command has. Its description depends on the command's name.
+pub(crate) const HELP: Flag = Flag::switch("help", "").short('h');
+
 impl Flag {
     /// Makes a flag without a short form and choices.
     #[must_use]
@@ -83,10 +86,16 @@ impl Flag {
         }
     }
 
+    /// Makes a flag whose value is a string that is empty by default.
+    #[must_use]
+    pub const fn text(name: &'static str, usage: &'static str) -> Self {
+        Self::new(name, Kind::Text, "", usage)
+    }
+
     /// Makes a flag whose value is the path of a directory.
     #[must_use]
     pub const fn directory(name: &'static str, usage: &'static str) -> Self {
-        Self { is_directory: true, ..Self::new(name, Kind::Text, "", usage) }
+        Self { is_directory: true, ..Self::text(name, usage) }
     }
 
     /// Makes the command fail without the flag.

@@ -23,6 +23,7 @@ mod complete;
 mod find;
 mod flag;
 pub mod goflag;
+mod interpret;
 mod script;
 mod spelling;
 mod usage;

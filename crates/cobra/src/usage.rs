@@ -1,10 +1,7 @@
 //! The texts for usage and help.
 
 use crate::command::{Arguments, COMPLETE, COMPLETE_NO_DESC, Node, Program};
-use crate::flag::{Flag, Kind, Origin};
-
-/// The flag `--help`, which every command has. Its description depends on the command's name.
-pub(crate) const HELP: Flag = Flag::switch("help", "").short('h');
+use crate::flag::{Flag, HELP, Kind, Origin};
 
 /// The description of a flag.
 pub(crate) fn flag_text(flag: &Flag, command: &str) -> String {

@@ -7,6 +7,7 @@
 //! DIFF(etcd): etcd has no such command.
 
 mod env_file;
+mod invocation;
 mod pod;
 mod source;
 #[cfg(test)]
@@ -19,7 +20,9 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use server::{LaunchError, LaunchOptions};
 
-use self::source::{Invocation, Source, Variables};
+use self::env_file::Variables;
+use self::invocation::Invocation;
+use self::source::Source;
 use crate::commandline::{FlagError, UsageError};
 use crate::file::budget::Budget;
 use crate::options::{self, Action, Options, OptionsError};

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use settings::{Declaration, FileSection, Given, Source, Values, table};
 use stdio::encoding::decode;
 
-use crate::options::Diagnostic;
+use crate::diagnostic::Diagnostic;
 use budget::Budget;
 use value::to_text;
 use yaml::{Node, Value};

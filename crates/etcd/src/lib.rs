@@ -11,6 +11,7 @@
 
 mod check_config;
 mod commandline;
+mod diagnostic;
 mod file;
 #[doc(hidden)]
 pub mod fuzz;
@@ -38,8 +39,9 @@ use server::{LaunchError, LaunchOptions, Member, MemberNotice};
 use tracing::{error, info, warn};
 
 use crate::commandline::UsageError;
+use crate::diagnostic::Diagnostic;
 use crate::live_settings::LiveSettings;
-use crate::options::{Action, Diagnostic, Options, OptionsError};
+use crate::options::{Action, Options, OptionsError};
 use crate::restart::Restarter;
 use crate::signals::{ImmediateExit, Signals};
 

@@ -20,7 +20,8 @@ use settings::{Declaration, Given, Kind, Setting, Source, Values, table};
 use tracing::{info, warn};
 
 use crate::commandline::{self, Origin};
-use crate::options::{self, Diagnostic};
+use crate::diagnostic::Diagnostic;
+use crate::options;
 use crate::restart::Restarter;
 use crate::{file, size};
 

@@ -1,7 +1,6 @@
 //! Builds a [`Config`] from the command line, the environment and the configuration file.
 
 mod config;
-mod diagnostic;
 mod discovery;
 mod environment;
 mod logging;
@@ -20,9 +19,7 @@ use server::Config;
 use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, table};
 
 use crate::commandline::{self, UsageError};
-use crate::restart::DirectoryId;
-pub(crate) use diagnostic::Diagnostic;
-pub(crate) use security::join_names;
+use crate::diagnostic::Diagnostic;
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -32,6 +29,9 @@ pub(crate) enum Action {
     /// Run a member.
     Run(Box<Options>),
 }
+
+/// The device and the inode of a directory.
+pub(crate) type DirectoryId = (u64, u64);
 
 /// The configuration, and everything else that is needed to start.
 #[derive(Debug, Default)]

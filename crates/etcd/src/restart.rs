@@ -18,7 +18,7 @@ use settings::{Given, Source, Values};
 use tracing::{error, warn};
 
 use crate::EXIT_PANIC;
-use crate::options::Options;
+use crate::options::{DirectoryId, Options};
 use crate::signals::ImmediateExit;
 
 /// The environment variable that counts the restarts after short runs.
@@ -29,8 +29,6 @@ const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 /// member replacements stay below it because they back off.
 const RESTARTS_MAX: u32 = 8;
 
-/// The device and the inode of a directory.
-pub(crate) type DirectoryId = (u64, u64);
 /// The name of a setting, its value as a string, and its key and line if it is from the
 /// configuration file.
 type SettingRecord = (String, String, Option<(String, usize)>);

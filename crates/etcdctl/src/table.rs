@@ -34,10 +34,6 @@ const fn command(usage: &'static str, short: &'static str, run: Action) -> Comma
     Command::new(usage, short, run)
 }
 
-pub(crate) const fn text(name: &'static str, usage: &'static str) -> Flag {
-    Flag::new(name, Kind::Text, "", usage)
-}
-
 const fn number(name: &'static str, usage: &'static str) -> Flag {
     Flag::new(name, Kind::Int, "0", usage)
 }
@@ -61,15 +57,15 @@ pub(crate) const GLOBAL: &[Flag] = &[
     Flag::new("insecure-discovery", Kind::Bool, "true", "accept insecure SRV records describing cluster endpoints").hidden(),
     Flag::switch("insecure-skip-tls-verify", "skip server certificate verification (CAUTION: this option should be enabled only for testing purposes)")
         .hidden(),
-    text("cert", "identify secure client using this TLS certificate file").hidden(),
-    text("key", "identify secure client using this TLS key file").hidden(),
-    text("cacert", "verify certificates of TLS-enabled secure servers using this CA bundle").hidden(),
-    text("auth-jwt-token", "JWT token used for authentication (if this option is used, --user and --password should not be set)")
+    Flag::text("cert", "identify secure client using this TLS certificate file").hidden(),
+    Flag::text("key", "identify secure client using this TLS key file").hidden(),
+    Flag::text("cacert", "verify certificates of TLS-enabled secure servers using this CA bundle").hidden(),
+    Flag::text("auth-jwt-token", "JWT token used for authentication (if this option is used, --user and --password should not be set)")
         .hidden(),
-    text("user", "username[:password] for authentication (prompt if password is not supplied)").hidden(),
-    text("password", "password for authentication (if this option is used, --user option shouldn't include password)").hidden(),
-    text("discovery-srv", "domain name to query for SRV records describing cluster endpoints").short('d').hidden(),
-    text("discovery-srv-name", "service name to query when using DNS discovery").hidden(),
+    Flag::text("user", "username[:password] for authentication (prompt if password is not supplied)").hidden(),
+    Flag::text("password", "password for authentication (if this option is used, --user option shouldn't include password)").hidden(),
+    Flag::text("discovery-srv", "domain name to query for SRV records describing cluster endpoints").short('d').hidden(),
+    Flag::text("discovery-srv-name", "service name to query when using DNS discovery").hidden(),
 ];
 
 /// The commands, in the order of the help text. Each has a row: usage, description and function,
@@ -192,12 +188,12 @@ const CONSISTENCY: Flag =
 const MEMBER: &[Command<Action>] = &[
     command("add <memberName> [options]", "Adds a member into the cluster", cluster::add)
         .flags(&[
-            text("peer-urls", "comma separated peer URLs for the new member."),
+            Flag::text("peer-urls", "comma separated peer URLs for the new member."),
             Flag::switch("learner", "indicates if the new member is raft learner"),
         ]),
     command("remove <memberID>", "Removes a member from the cluster", cluster::remove),
     command("update <memberID> [options]", "Updates a member in the cluster", cluster::update)
-        .flags(&[text("peer-urls", "comma separated peer URLs for the updated member.")]),
+        .flags(&[Flag::text("peer-urls", "comma separated peer URLs for the updated member.")]),
     command("list", "Lists all members in the cluster", cluster::list)
         .long("When --write-out is set to simple, this command prints out comma-separated member lists for each endpoint.\n\
              The items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is Learner.\n")
@@ -212,7 +208,7 @@ const USER: &[Command<Action>] = &[
     command("add <user name or user:password> [options]", "Adds a new user", user::add)
         .flags(&[
             Flag::new("interactive", Kind::Bool, "true", "Read password from stdin instead of interactive terminal"),
-            text("new-user-password", "Supply password from the command line flag"),
+            Flag::text("new-user-password", "Supply password from the command line flag"),
             Flag::switch("no-password", "Create a user without password (CN based auth only)"),
         ]),
     command("delete <user name>", "Deletes a user", user::delete),

@@ -8,7 +8,6 @@
 mod calls;
 mod expiry;
 mod family;
-mod go;
 mod log;
 mod member;
 mod process;

@@ -6,7 +6,8 @@
 use backend::{Backend, Bucket};
 use bytes::Bytes;
 
-use crate::store::{REVISION_MAX, read_compact_rev, write_compact_rev};
+use crate::compact::{read_compact_rev, write_compact_rev};
+use crate::store::REVISION_MAX;
 use crate::{Error, Rev, SCHEDULED_COMPACT_KEY, hash};
 
 /// The highest revision that a bump may set. It leaves headroom for all later writes.

@@ -9,12 +9,17 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::ops::ControlFlow;
 
 use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
+use bytes::Bytes;
 
 use crate::hash::{HASHES_MAX, Hasher, parse_revision_key};
 use crate::index::Cursor;
 use crate::shared::{GracePeriod, KEYS_PER_LOCK};
-use crate::store::{FINISHED_COMPACT_KEY, write_compact_rev};
 use crate::{Error, KvHash, Reader, Rev};
+
+/// Key in bucket `meta`: the revision of the last compaction that was requested.
+pub const SCHEDULED_COMPACT_KEY: &[u8] = b"scheduledCompactRev";
+/// Key in bucket `meta`: the revision of the last compaction that was completed.
+pub const FINISHED_COMPACT_KEY: &[u8] = b"finishedCompactRev";
 
 /// How many chunks of [`KEYS_PER_LOCK`] keys one step prunes in the index: a fraction of a
 /// millisecond, in which no entry is applied.
@@ -406,4 +411,22 @@ impl RemovedRevisions {
 /// Sorts in descending order, so that `pop` takes the lowest revision.
 fn sort_descending(run: &mut [Rev]) {
     run.sort_unstable_by(|a, b| b.cmp(a));
+}
+
+pub(crate) fn write_compact_rev(backend: &mut Backend, name: &[u8], revision: i64) {
+    let value = Rev::first_of(revision).to_key();
+    backend.put(Bucket::Meta, name, Bytes::copy_from_slice(&value));
+}
+
+pub(crate) fn read_compact_rev(
+    backend_reader: &backend::Reader,
+    name: &[u8],
+) -> Result<Option<i64>, Error> {
+    let Some(value) = backend_reader.get(Bucket::Meta, name)? else {
+        return Ok(None);
+    };
+    match Rev::from_key(&value) {
+        Some((rev, false)) => Ok(Some(rev.main)),
+        _ => Err(Error::Corrupted { bucket: "meta", what: "a compaction mark is not a revision" }),
+    }
 }

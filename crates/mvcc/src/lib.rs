@@ -21,6 +21,7 @@ mod prefix_scan;
 pub mod quota;
 mod range;
 mod reader;
+mod record;
 mod restore;
 mod rev;
 mod saved_index;
@@ -35,7 +36,7 @@ pub mod watch;
 
 pub use backend::Record;
 pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_compact_revision, stored_revision};
-pub use compact::CompactionProgress;
+pub use compact::{CompactionProgress, FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY};
 pub use corrupted_page::describe_corrupted_page;
 pub use deletion::Deletion;
 pub use event::{Event, EventBatch, EventKind};
@@ -45,7 +46,7 @@ pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
 pub use rev::Rev;
 pub use saved_index::SavedIndex;
-pub use store::{FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY, Store};
+pub use store::Store;
 pub use txn::{DeleteRange, KeyMeta, Put, WriteTxn};
 
 /// Why a read, a compaction or a hash was rejected or failed.

@@ -6,9 +6,9 @@ use backend::Bucket;
 use bytes::Bytes;
 
 use crate::index::{Cursor, Span};
+use crate::record::decode;
 use crate::rev::LATEST_REVISION;
 use crate::shared::KEYS_PER_LOCK;
-use crate::view::decode;
 use crate::{Error, Reader, Rev};
 
 /// A step ends when it has read this many bytes.

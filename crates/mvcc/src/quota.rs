@@ -8,11 +8,11 @@
 mod account;
 mod accounting;
 mod admission;
+mod checkpoint;
 mod pinned_value;
 mod prefix_map;
 mod reservations;
 mod rules;
-mod write_rate;
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -22,7 +22,8 @@ use std::time::Duration;
 use backend::Bucket;
 use parking_lot::RwLock;
 
-pub use self::account::Usage;
+use self::account::step_start;
+pub use self::account::{PERIOD_STEPS, Usage};
 use self::accounting::Accounting;
 pub use self::accounting::CHILDREN_MAX;
 pub use self::admission::{QuotaDecision, Sharing, UPDATES_MIN, puts};
@@ -30,12 +31,10 @@ pub use self::pinned_value::PinnedValue;
 pub use self::reservations::{InDoubtReservations, QueuePosition, QuotaReservation};
 use self::rules::Scope;
 pub use self::rules::{Limits, Rules, RulesError};
-pub use self::write_rate::PERIOD_STEPS;
-use self::write_rate::step_start;
 use crate::index::KeyState;
 use crate::live_keys::LiveKeys;
+use crate::record::decode;
 use crate::rev::LATEST_REVISION;
-use crate::view::decode;
 use crate::{Reader, Rev, Store};
 
 /// The backoff before a usage scan retries a corrupted page.

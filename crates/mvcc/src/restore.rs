@@ -18,7 +18,7 @@ use self::merge::KWayMerge;
 use self::run::{IndexEntry, SortedRun};
 use crate::hash::parse_revision_key;
 use crate::index::{Builder, Change, ChangeKind, Index, Origin};
-use crate::view::decode;
+use crate::record::decode;
 use crate::{Error, Rev};
 
 /// The size of a batch: small enough for the CPU's cache.

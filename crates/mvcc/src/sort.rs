@@ -10,8 +10,8 @@ use backend::Bucket;
 use bytes::Bytes;
 
 use crate::index::KeyState;
+use crate::record::{decode, encode_index_kv, missing_record, rev_of};
 use crate::rev::REV_KEY_BYTES;
-use crate::view::{decode, encode_index_kv, missing_record, rev_of};
 use crate::{Error, RangeArgs, Rev, SortOrder, SortTarget};
 
 /// Takes keys in ascending order, and keeps those that can still be among the first ones of the

@@ -3,20 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use backend::{Backend, Bucket};
+use backend::Backend;
 use bytes::Bytes;
 
-use crate::compact::Compactor;
+use crate::compact::{
+    Compactor, FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY, read_compact_rev, write_compact_rev,
+};
 use crate::index::Index;
 use crate::quota::Maintenance;
 use crate::restore::Restored;
 use crate::shared::Shared;
-use crate::{CompactionProgress, Error, Reader, Rev, SavedIndex, WriteTxn, restore};
-
-/// Key in bucket `meta`: the revision of the last compaction that was requested.
-pub const SCHEDULED_COMPACT_KEY: &[u8] = b"scheduledCompactRev";
-/// Key in bucket `meta`: the revision of the last compaction that was completed.
-pub const FINISHED_COMPACT_KEY: &[u8] = b"finishedCompactRev";
+use crate::{CompactionProgress, Error, Reader, SavedIndex, WriteTxn, restore};
 
 /// The highest revision accepted from disk: no real store reaches it, and it is far from overflow.
 pub(crate) const REVISION_MAX: i64 = i64::MAX / 2;
@@ -194,23 +191,5 @@ impl Store {
     #[must_use]
     pub fn index_steps(&self) -> u64 {
         self.compactor.index_steps
-    }
-}
-
-pub(crate) fn write_compact_rev(backend: &mut Backend, name: &[u8], revision: i64) {
-    let value = Rev::first_of(revision).to_key();
-    backend.put(Bucket::Meta, name, Bytes::copy_from_slice(&value));
-}
-
-pub(crate) fn read_compact_rev(
-    backend_reader: &backend::Reader,
-    name: &[u8],
-) -> Result<Option<i64>, Error> {
-    let Some(value) = backend_reader.get(Bucket::Meta, name)? else {
-        return Ok(None);
-    };
-    match Rev::from_key(&value) {
-        Some((rev, false)) => Ok(Some(rev.main)),
-        _ => Err(Error::Corrupted { bucket: "meta", what: "a compaction mark is not a revision" }),
     }
 }

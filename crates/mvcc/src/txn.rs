@@ -8,9 +8,10 @@ use backend::{Backend, Bucket, Record};
 use bytes::Bytes;
 
 use crate::index::{Cursor, Index, KeyState, Span};
+use crate::record::decode;
 use crate::rev::LATEST_REVISION;
 use crate::shared::KEYS_PER_LOCK;
-use crate::view::{View, decode};
+use crate::view::View;
 use crate::{Error, Event, EventBatch, EventKind, RangeArgs, RangeResult, Reader, Rev};
 
 /// A write transaction. All its changes get the same main revision. There is no rollback: a

@@ -10,8 +10,8 @@ use crate::pb::{
     ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType,
     HardState, Message, Snapshot,
 };
-use crate::raft::SoftState;
 use crate::raw_node::Ready;
+use crate::status::SoftState;
 
 /// Formats the data of an entry; [`quoted`] is the default.
 pub type EntryFormatter = dyn Fn(&[u8]) -> String;

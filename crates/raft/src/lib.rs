@@ -157,6 +157,7 @@
 pub mod confchange;
 mod config;
 pub mod describe;
+mod entry_id;
 mod error;
 mod log;
 mod logger;
@@ -178,17 +179,16 @@ pub use config::{
     Config, ConfigError, LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, NO_LIMIT, NONE, ReadOnlyOption,
     is_local_target,
 };
+pub use entry_id::EntryId;
 pub use error::{BootstrapError, Error};
-pub use log::EntryId;
 pub use logger::{Level, LogLine};
 pub use pb::{
     ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
     DecodeError, Entry, EntryType, HardState, Message, MessageType, Snapshot, SnapshotMetadata,
 };
-pub use raft::{SoftState, StateType};
 pub use raw_node::{Peer, RawNode, Ready, SnapshotStatus};
 pub use read_only::ReadState;
-pub use status::{BasicStatus, OwnedStatus, Status};
+pub use status::{BasicStatus, OwnedStatus, SoftState, StateType, Status};
 pub use storage::{MemoryStorage, Storage, StorageError};
 
 /// Compiles the examples in the manual.

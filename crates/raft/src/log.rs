@@ -6,19 +6,10 @@ use unstable::Unstable;
 
 use std::fmt;
 
+use crate::entry_id::EntryId;
 use crate::logger::{Logger, log_line};
 use crate::pb::{Entry, Snapshot};
 use crate::storage::{Storage, StorageError, limit_size};
-
-/// The position of an entry in the log. It identifies the entry, because a leader appends only one
-/// entry at each index in its term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EntryId {
-    /// The term of the leader that appended the entry.
-    pub term: u64,
-    /// The entry's position in the log. The first entry has index 1.
-    pub index: u64,
-}
 
 /// Why an index is outside the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

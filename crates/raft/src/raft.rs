@@ -23,11 +23,11 @@ use crate::logger::{Logger, log_line};
 use crate::pb::{HardState, Message, MessageType};
 use crate::read_only::{ReadOnly, ReadState};
 use crate::rng::Rng;
+use crate::status::{SoftState, StateType};
 use crate::storage::Storage;
 use crate::trace::{TraceEventType, TraceMessage, TraceProperties, Tracer};
 use crate::tracker::ProgressTracker;
 
-pub use role::{SoftState, StateType};
 pub(crate) use storage_acks::EntrySizes;
 pub(crate) use validate::validate_proposal;
 

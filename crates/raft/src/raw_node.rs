@@ -16,8 +16,8 @@ use crate::pb::{
     ConfChange, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message,
     MessageType,
 };
-use crate::raft::{Raft, SoftState, StateType};
-use crate::status::{BasicStatus, Status};
+use crate::raft::Raft;
+use crate::status::{BasicStatus, SoftState, StateType, Status};
 use crate::storage::Storage;
 use crate::trace::Tracer;
 use crate::tracker::Progress;

@@ -3,8 +3,36 @@
 use std::fmt;
 
 use crate::pb::HardState;
-use crate::raft::{SoftState, StateType};
 use crate::tracker::{Config, ProgressMap};
+
+/// The role of a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StateType {
+    /// Follows a leader, or waits until there is one.
+    #[default]
+    Follower,
+    /// Asks for votes in an election.
+    Candidate,
+    /// Replicates its log to the others.
+    Leader,
+    /// Asks in a pre-vote whether it could win an election.
+    PreCandidate,
+}
+
+impl fmt::Display for StateType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "State{self:?}")
+    }
+}
+
+/// State that need not survive a crash.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SoftState {
+    /// The leader's ID, 0 if unknown.
+    pub lead: u64,
+    /// The role of this member.
+    pub raft_state: StateType,
+}
 
 /// The state of a member without its view of the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

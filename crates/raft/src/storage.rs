@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::log::EntryId;
+use crate::entry_id::EntryId;
 use crate::pb::{ConfState, Entry, HardState, Snapshot};
 
 /// Why a [`Storage`] cannot return what was asked for.

@@ -11,7 +11,7 @@ use std::fmt;
 
 use crate::pb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, HardState, Message, MessageType};
 use crate::quorum::{JointConfig, MajorityConfig};
-use crate::raft::StateType;
+use crate::status::StateType;
 
 /// Receives the events of one member in the order in which they happen.
 ///

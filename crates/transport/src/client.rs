@@ -17,7 +17,7 @@ use crate::body::OutBody;
 use crate::connect::{Dialed, connect, name_proxy};
 use crate::forward::Forward;
 use crate::incoming::{MinThroughput, ReadTimeouts, read_body};
-use crate::io::WriteTimeoutIo;
+use crate::io::{WriteTimeoutIo, timed_out, to_io};
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
@@ -118,34 +118,6 @@ pub(crate) enum SendError {
     Unsent(io::Error),
     /// The other side may have received the request.
     Lost(io::Error),
-}
-
-/// Converts an error of hyper. If an I/O error caused it, that error is returned.
-pub(crate) fn to_io(err: hyper::Error) -> io::Error {
-    let mut cause = std::error::Error::source(&err);
-    while let Some(inner) = cause {
-        if let Some(io) = inner.downcast_ref::<io::Error>() {
-            return io::Error::new(io.kind(), io.to_string());
-        }
-        cause = inner.source();
-    }
-    if err.is_incomplete_message() || err.is_closed() || err.is_canceled() {
-        return io::Error::new(io::ErrorKind::UnexpectedEof, "EOF");
-    }
-    io::Error::other(err.to_string())
-}
-
-/// Fails with etcd's error message when `future` takes longer than `timeout`.
-pub(crate) async fn with_timeout<T>(
-    timeout: Duration,
-    future: impl Future<Output = io::Result<T>>,
-) -> io::Result<T> {
-    tokio::time::timeout(timeout, future).await.unwrap_or_else(|_| Err(timed_out()))
-}
-
-/// A timeout, with etcd's error message.
-pub(crate) fn timed_out() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")
 }
 
 /// A request outside the Raft protocol to another member.

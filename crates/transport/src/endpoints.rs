@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader,
-};
-use api::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use api::leasepb::LeaseInternalRequest;
 use bytes::Bytes;
 use http::header::HeaderValue;
 use http::{HeaderMap, Method, StatusCode};
@@ -15,7 +13,7 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::event::{
-    AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, LeaseTtl, MAX_LEARNERS_HEADER, Request,
+    AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request,
     STANDBY_HEADER, SUCCESSOR_HEADER,
 };
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
@@ -27,7 +25,7 @@ use crate::response::{
     wrong_method,
 };
 use crate::shared::Shared;
-use crate::times_to_live::{self, TtlRequests};
+use crate::times_to_live::{self, TtlRequests, time_to_live_response};
 
 /// The longest body to read. Requests about leases and hashes have a few kilobytes at most.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -346,20 +344,6 @@ pub(crate) async fn lease_time_to_live(
         Ok(Err(rejection)) => lease_error_response(rejection, StatusCode::INTERNAL_SERVER_ERROR),
         Err(response) => *response,
     }
-}
-
-/// etcd's response about the TTL of a lease that exists.
-pub(crate) fn time_to_live_response(id: i64, lease: LeaseTtl) -> Bytes {
-    let response = LeaseInternalResponse {
-        lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
-            header: Some(ResponseHeader::default()),
-            id,
-            ttl: lease.ttl,
-            granted_ttl: lease.granted_ttl,
-            keys: lease.keys.into_iter().map(Into::into).collect(),
-        }),
-    };
-    response.encode_to_vec().into()
 }
 
 pub(crate) async fn lease_time_to_live_many(

@@ -8,7 +8,7 @@ use hyper::body::{Body, Incoming};
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::client::{to_io, with_timeout};
+use crate::io::{to_io, with_timeout};
 
 /// The largest response to Raft requests that is read.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;

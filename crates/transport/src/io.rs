@@ -1,4 +1,4 @@
-//! Adds deadlines to the writes of connections.
+//! Adds deadlines to I/O, and words its errors as etcd does.
 //!
 //! Anything that reads and writes bytes can be a [`Connection`]: a socket, or TLS over one.
 
@@ -101,4 +101,32 @@ impl AsyncWrite for WriteTimeoutIo {
         let poll = Pin::new(&mut self.connection).poll_shutdown(cx);
         self.apply_write_timeout(cx, poll)
     }
+}
+
+/// Converts an error of hyper. If an I/O error caused it, that error is returned.
+pub(crate) fn to_io(err: hyper::Error) -> io::Error {
+    let mut cause = std::error::Error::source(&err);
+    while let Some(inner) = cause {
+        if let Some(io) = inner.downcast_ref::<io::Error>() {
+            return io::Error::new(io.kind(), io.to_string());
+        }
+        cause = inner.source();
+    }
+    if err.is_incomplete_message() || err.is_closed() || err.is_canceled() {
+        return io::Error::new(io::ErrorKind::UnexpectedEof, "EOF");
+    }
+    io::Error::other(err.to_string())
+}
+
+/// Fails with etcd's error message when `future` takes longer than `timeout`.
+pub(crate) async fn with_timeout<T>(
+    timeout: Duration,
+    future: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    tokio::time::timeout(timeout, future).await.unwrap_or_else(|_| Err(timed_out()))
+}
+
+/// A timeout, with etcd's error message.
+pub(crate) fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")
 }

@@ -21,10 +21,11 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::body::OutBody;
-use crate::client::{Answer, Call, with_timeout};
+use crate::client::{Answer, Call};
 use crate::connections::Connections;
 use crate::event::{LeaseRefusal, Owner, Request};
 use crate::incoming::next_chunk;
+use crate::io::with_timeout;
 use crate::response::HttpResponse;
 use crate::url::PeerUrl;
 

@@ -12,8 +12,9 @@ use raft::{Message, MessageType};
 use tokio::time::Instant;
 
 use crate::body::OutBody;
-use crate::client::{ClientConnection, with_timeout};
+use crate::client::ClientConnection;
 use crate::config::DEFAULT_IO_TIMEOUT;
+use crate::io::with_timeout;
 use crate::peer::Peer;
 use crate::pipeline::post_request;
 

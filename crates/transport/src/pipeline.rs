@@ -14,11 +14,12 @@ use tokio::sync::{Mutex, mpsc};
 use tracing::{error, info};
 
 use crate::body::OutBody;
-use crate::client::{ClientConnection, SendError, with_timeout};
+use crate::client::{ClientConnection, SendError};
 use crate::event::Event;
 use crate::headers::{self, RejectedByPeer};
 use crate::hex;
 use crate::incoming::read_response;
+use crate::io::with_timeout;
 use crate::mismatch::Mismatch;
 use crate::shared::Shared;
 use crate::status::{Failure, Status};

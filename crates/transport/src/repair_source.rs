@@ -15,10 +15,11 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use crate::body::OutBody;
-use crate::client::{ClientConnection, with_timeout};
+use crate::client::ClientConnection;
 use crate::codec::MESSAGE_BYTES_MAX;
 use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
 use crate::incoming::{InBody, ReadTimeouts, read_body};
+use crate::io::with_timeout;
 use crate::response::{ErrorResponse, HttpResponse, boxed_error, content, error, wrong_method};
 use crate::snapshot::{CHUNK_BYTES, CHUNKS_MAX};
 use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};

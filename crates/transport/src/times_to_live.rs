@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::etcdserverpb::LeaseTimeToLiveResponse;
+use api::etcdserverpb::{LeaseTimeToLiveResponse, ResponseHeader};
 use api::http::PeerEndpoint;
 use api::leasepb::LeaseInternalResponse;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -20,11 +20,11 @@ use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::body::OutBody;
-use crate::client::{Call, with_timeout};
+use crate::client::Call;
 use crate::connections::Connections;
-use crate::endpoints::time_to_live_response;
 use crate::event::{LeaseRefusal, LeaseTtl, Owner, Request};
 use crate::incoming::next_chunk;
+use crate::io::with_timeout;
 use crate::keep_alive_batch::{BATCH_HEADER_VALUE, LeasesPerRequest};
 use crate::response::HttpResponse;
 use crate::url::PeerUrl;
@@ -216,4 +216,18 @@ pub(crate) fn serve(owner: &Arc<dyn Owner>, ttl_requests: Vec<TtlRequest>) -> Ht
     let mut response = Response::new(OutBody::Chunks(body));
     response.headers_mut().insert(BATCH_HEADER, BATCH_HEADER_VALUE);
     response
+}
+
+/// etcd's response about the TTL of a lease that exists.
+pub(crate) fn time_to_live_response(id: i64, lease: LeaseTtl) -> Bytes {
+    let response = LeaseInternalResponse {
+        lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
+            header: Some(ResponseHeader::default()),
+            id,
+            ttl: lease.ttl,
+            granted_ttl: lease.granted_ttl,
+            keys: lease.keys.into_iter().map(Into::into).collect(),
+        }),
+    };
+    response.encode_to_vec().into()
 }

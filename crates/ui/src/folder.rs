@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::http::Sink;
+use crate::reply::Sink;
 pub(crate) use export::{Export, ExportRequest};
 pub(crate) use plan::Plan;
 pub(crate) use plans::{ApplyRequest, Plans};

@@ -2,7 +2,6 @@
 
 mod assets;
 mod guard;
-mod reply;
 mod routes;
 
 use std::convert::Infallible;
@@ -20,9 +19,8 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::error::{Code, Result};
+use crate::reply::{self, Response};
 pub(crate) use guard::Guard;
-use reply::Response;
-pub(crate) use reply::Sink;
 pub(crate) use routes::App;
 
 const CONNECTIONS_MAX: usize = 128;

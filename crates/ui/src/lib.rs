@@ -15,6 +15,7 @@ mod folder;
 mod http;
 mod keys;
 mod readable;
+mod reply;
 mod store;
 pub mod usage;
 mod wire;

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use self::largest::TopUsage;
 use crate::error::{Code, Error, Result};
-use crate::http::Sink;
+use crate::reply::Sink;
 use crate::store::{Fields, KeySpan, Scan, Store};
 use crate::wire::{Base64, Key};
 

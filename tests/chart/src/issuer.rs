@@ -4,7 +4,7 @@ use harness::authority::{self, Authority};
 use rcgen::ExtendedKeyUsagePurpose;
 use serde_json::{Value, json};
 
-use crate::namespace::{items, text};
+use crate::{items, text};
 
 pub(crate) struct Issuer(Authority);
 

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use harness::{Outcome, our_binary, our_tool, process, run_both, run_parallel, wait_for};
 use lexopt::prelude::{Long, ValueExt as _};
+use serde_json::Value;
 
 use crate::node::Node;
 use crate::stories::{kubeadm, reboot, takeover};
@@ -167,4 +168,14 @@ fn expect_text(text: &str, part: &str) -> Result {
 /// Fails a scenario with `message` unless the condition holds.
 fn ensure(condition: bool, message: &str) -> Result {
     if condition { Ok(()) } else { Err(message.into()) }
+}
+
+/// The elements of a list, which may be absent.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A string; empty if it is absent.
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use harness::wait_for;
 use serde_json::{Value, json};
 
 use crate::issuer::Issuer;
-use crate::{Result, TIMEOUT, node, try_shell};
+use crate::{Result, TIMEOUT, items, node, text, try_shell};
 
 /// The repository of the image with our programs, as the manual names it.
 pub(crate) const IMAGE: &str = "registry.example.com/quorate/etcd";
@@ -217,14 +217,4 @@ fn is_ready(pod: &Value) -> bool {
     pod["metadata"]["deletionTimestamp"].is_null()
         && items(&pod["status"]["conditions"])
             .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
-}
-
-/// The elements of a list, which may be absent.
-pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-/// A string; empty if it is absent.
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }

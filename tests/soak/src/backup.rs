@@ -9,10 +9,10 @@ use harness::guard;
 use harness::process::{KillOnDrop, succeed};
 use harness::server::{free_port, http_page};
 
-use crate::members::{COUNT, Members, SURVIVOR};
+use crate::members::{COUNT, Members};
 use crate::metrics::Metrics;
 use crate::samples::Process;
-use crate::{Result, TIMEOUT, WAIT, daily};
+use crate::{Result, SURVIVOR, TIMEOUT, WAIT, daily};
 
 const FLAGS: [&str; 3] = ["--flush-interval=1s", "--merge-after=20s", "--command-timeout=10s"];
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use harness::process::Signal;
 
-use crate::Result;
-use crate::members::{COUNT, Members, SURVIVOR};
+use crate::members::{COUNT, Members};
+use crate::{Result, SURVIVOR};
 
 /// How long a member is dead or paused: sometimes less than an election timeout, and mostly more.
 const DOWNTIME_MILLIS: Range<u64> = 300..4000;

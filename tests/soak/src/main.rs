@@ -47,6 +47,8 @@ const DAY: Duration = Duration::from_secs(40);
 /// run.
 const TIMEOUT: Duration = Duration::from_secs(300);
 const WAIT: Wait = Wait::new(TIMEOUT).every(Duration::from_millis(300));
+/// The member that is never killed, because a restart would hide its leaks.
+const SURVIVOR: usize = 0;
 
 fn main() -> ExitCode {
     harness::main(options::USAGE, options::parse, |options| {

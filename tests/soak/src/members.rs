@@ -15,11 +15,9 @@ use tokio::runtime::{Builder, Runtime};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::samples::Process;
-use crate::{Result, TIMEOUT, WAIT, daily};
+use crate::{Result, SURVIVOR, TIMEOUT, WAIT, daily};
 
 pub(crate) const COUNT: usize = 3;
-/// The member that is never killed, because a restart would hide its leaks.
-pub(crate) const SURVIVOR: usize = 0;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// With these, a member soon reaches the size that it should keep.
 const FLAGS: [&str; 5] = [

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use harness::Outcome;
 
-use crate::DAY;
-use crate::members::SURVIVOR;
 use crate::metrics::Metrics;
 use crate::samples::Process;
 use crate::trend::RUN_MIN;
+use crate::{DAY, SURVIVOR};
 
 /// A fault may make a task miss some runs, but it counts as stalled after this many periods.
 const PERIODS_MAX: u32 = 6;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use harness::usage::{anonymous_memory, cpu_seconds};
 
-use crate::members::SURVIVOR;
+use crate::SURVIVOR;
 use crate::metrics::Metrics;
 
 pub(crate) const INTERVAL: Duration = Duration::from_secs(2);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use client::Client;
 
 use crate::load::run_load;
-use crate::session::{Failure, Session};
+use crate::session::{Failure, Session, Workload};
 
 const TTL_S: i64 = 100;
 
 pub(crate) async fn keepalive(session: &Session) -> Result<(), Failure> {
-    let workload = crate::load::Workload { total: session.number("total")?, rate: 0 };
+    let workload = Workload { total: session.number("total")?, rate: 0 };
     let clients = session.clients().await?;
     let mut leases = Vec::new();
     for client in &clients {

@@ -4,8 +4,11 @@
 //! systemd's `EnvironmentFile=`. The two agree on quotes around a value and on backslashes. Only a
 //! shell expands `$NAME` and `${NAME}`, and ends a value at a space.
 
-use super::source::Variables;
+use std::collections::BTreeMap;
+
 use crate::file::budget::Budget;
+
+pub(super) type Variables = BTreeMap<String, String>;
 
 /// Adds the assignments in a file to `variables`, and returns warnings. Messages never include
 /// values, which may be passwords.

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::source::{Invocation, Variables, flags_of, is_server};
+use super::env_file::Variables;
+use super::invocation::{Invocation, flags_of, is_server};
 use crate::file::budget::Budget;
 use crate::file::yaml::{self, Node, Value};
 

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use platform::fs::{self, Stat as _};
 
-use super::source::{EnvFileReader, Invocation, Variables, flags_of, read_text};
+use super::env_file::Variables;
+use super::invocation::{EnvFileReader, Invocation, flags_of, read_text};
 use crate::file::budget::Budget;
 
 /// systemd's search path for units and drop-ins, in order of precedence.

@@ -8,10 +8,9 @@ use server::tls::CipherSuite;
 use settings::types::Urls;
 use settings::{Declaration, Given, Setting, Source, table};
 
-use super::value::{parse_integer, scalar, to_text};
+use super::value::{join_names, parse_integer, scalar, to_text};
 use super::yaml::{Node, Value};
 use super::{Contents, ERRORS_MAX, fold_case, in_precedence_order};
-use crate::options::join_names;
 
 /// Lists of Go's `url.URL`, and their flags. The key with the flag's name takes precedence.
 static URL_FIELDS: [(&str, &Setting<Urls>); 6] = [

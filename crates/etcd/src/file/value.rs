@@ -9,7 +9,6 @@ use settings::{Declaration, Kind, table};
 
 use super::yaml::{Node, Value};
 use crate::commandline;
-use crate::options::join_names;
 use crate::size;
 
 const EXPECTED_RULES: &str =
@@ -74,6 +73,18 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
         _ => type_error(),
     })?;
     Ok(Some(value))
+}
+
+/// Formats a list of allowed names. It is a JSON array if a comma-separated list would change a
+/// name, such as `Example, Inc.`.
+pub(super) fn join_names(names: &[&str]) -> String {
+    let needs_no_quoting =
+        |name: &&str| !name.is_empty() && name.trim() == *name && !name.contains([',', '[']);
+    if names.iter().all(needs_no_quoting) {
+        names.join(",")
+    } else {
+        serde_json::Value::from(names).to_string()
+    }
 }
 
 /// Joins quota rules with commas, or with a line break where a comma could pass for part of a

@@ -7,7 +7,8 @@ use cobra::go;
 use server::{AutoCompaction, Config, Url};
 use settings::{Declaration, Values, table};
 
-use super::{Diagnostic, default_host, discovery, logging, security, traces};
+use super::{default_host, discovery, logging, security, traces};
+use crate::diagnostic::Diagnostic;
 use crate::file::budget::Budget;
 
 /// Minimum timeout for reads and writes between members. As in etcd, lower values are raised to it.

@@ -2,7 +2,8 @@
 
 use settings::{Given, Source, Values};
 
-use super::{Diagnostic, OptionsError};
+use super::OptionsError;
+use crate::diagnostic::Diagnostic;
 use crate::{commandline, secrets};
 
 /// Variables that etcd uses, but that are not settings.

@@ -4,7 +4,7 @@ use server::tls::{CipherSuite, Options, Version};
 use settings::types::{Bool, List, Names, Text};
 use settings::{Setting, Values, table};
 
-use super::Diagnostic;
+use crate::diagnostic::Diagnostic;
 
 /// The TLS settings that exist separately for clients and peers.
 pub(super) struct TlsSettings {
@@ -62,18 +62,6 @@ fn allowed_names(values: &Values, setting: &Setting<Names>) -> Vec<String> {
     let Some(text) = values.given(setting) else { return Vec::new() };
     let names: Vec<String> = serde_json::from_str(text).unwrap_or_else(|_| values.get(setting));
     if names.is_empty() { vec![String::new()] } else { names }
-}
-
-/// Formats a list of allowed names. It is a JSON array if a comma-separated list would change a
-/// name, such as `Example, Inc.`.
-pub(crate) fn join_names(names: &[&str]) -> String {
-    let needs_no_quoting =
-        |name: &&str| !name.is_empty() && name.trim() == *name && !name.contains([',', '[']);
-    if names.iter().all(needs_no_quoting) {
-        names.join(",")
-    } else {
-        serde_json::Value::from(names).to_string()
-    }
 }
 
 /// The suites of both sides, or those that the configuration file has for one. The error is etcd's.

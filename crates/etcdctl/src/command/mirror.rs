@@ -10,24 +10,23 @@ use cobra::{Flag, Kind};
 
 use crate::exit::{ERROR, Exit};
 use crate::session::Session;
-use crate::table::text;
 use crate::{output, printable};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
-    text("prefix", "Key-value prefix to mirror"),
+    Flag::text("prefix", "Key-value prefix to mirror"),
     Flag::new("rev", Kind::Int, "0", "Specify the kv revision to start to mirror"),
     Flag::new("max-txn-ops", Kind::Uint, "128", "Maximum number of operations permitted in a transaction during syncing updates."),
-    text("dest-prefix", "destination prefix to mirror a prefix to a different prefix in the destination cluster"),
+    Flag::text("dest-prefix", "destination prefix to mirror a prefix to a different prefix in the destination cluster"),
     Flag::switch("no-dest-prefix", "mirror key-values to the root of the destination cluster"),
-    text("dest-cert", "Identify secure client using this TLS certificate file for the destination cluster"),
-    text("dest-key", "Identify secure client using this TLS key file"),
-    text("dest-cacert", "Verify certificates of TLS enabled secure servers using this CA bundle"),
+    Flag::text("dest-cert", "Identify secure client using this TLS certificate file for the destination cluster"),
+    Flag::text("dest-key", "Identify secure client using this TLS key file"),
+    Flag::text("dest-cacert", "Verify certificates of TLS enabled secure servers using this CA bundle"),
     Flag::new("dest-insecure-transport", Kind::Bool, "true", "Disable transport security for client connections"),
-    text("dest-user", "Destination username[:password] for authentication (prompt if password is not supplied)"),
-    text("dest-password", "Destination password for authentication (if this option is used, --user option shouldn't include password)"),
+    Flag::text("dest-user", "Destination username[:password] for authentication (prompt if password is not supplied)"),
+    Flag::text("dest-password", "Destination password for authentication (if this option is used, --user option shouldn't include password)"),
 ];
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {

@@ -15,6 +15,7 @@ use std::time::Duration;
 use client::Client;
 use cobra::{Flag, Kind};
 use jiff::tz::TimeZone;
+use tokio::task::JoinSet;
 
 use self::busy::Report;
 use self::layout::Canvas;
@@ -55,6 +56,21 @@ impl Member {
         let metrics_client = client.clone().or_else(|_| session.anonymous_client_at(&endpoint));
         Self { endpoint, client, metrics_client: metrics_client.ok() }
     }
+}
+
+/// Queries all members concurrently, and returns the responses in the order of the members.
+async fn query_all<F>(members: &[Member], query: impl Fn(Member) -> F) -> Vec<F::Output>
+where
+    F: Future<Output: Send + 'static> + Send + 'static,
+{
+    let mut tasks = JoinSet::new();
+    for (number, member) in members.iter().enumerate() {
+        let response = query(member.clone());
+        tasks.spawn(async move { (number, response.await) });
+    }
+    let mut responses = tasks.join_all().await;
+    responses.sort_unstable_by_key(|(number, _)| *number);
+    responses.into_iter().map(|(_, response)| response).collect()
 }
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {

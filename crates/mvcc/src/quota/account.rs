@@ -1,5 +1,6 @@
 //! The usage of one prefix, and which puts it admits.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use rustc_hash::FxHashMap;
 
 use super::reservations::{WaitQueue, WaitQueues};
 use super::rules::{Limits, Scope};
-use super::write_rate::{SlidingWindow, step_start};
 use crate::Rev;
 
 /// Which puts a prefix admits.
@@ -271,5 +271,57 @@ impl Account {
         }
         self.is_limit_logged =
             is_reached || (self.is_limit_logged && self.reaches_limit(with_margin));
+    }
+}
+
+/// The number of steps in the window. The puts of one step expire together, so each expires up to
+/// one step early.
+pub const PERIOD_STEPS: u32 = 16;
+
+/// The beginning of the step that contains `time`.
+pub(super) fn step_start(time: Duration, period: Duration) -> Duration {
+    time - Duration::from_nanos((time.as_nanos() % (period / PERIOD_STEPS).as_nanos()) as u64)
+}
+
+/// Written bytes that leave the window at the same time.
+#[derive(Debug)]
+pub(super) struct ExpiringBytes {
+    pub(super) expires_at: Duration,
+    pub(super) bytes: u64,
+}
+
+/// The written bytes of an account, without those since the last tick.
+///
+/// The bytes of a put count for one period from when the member applies it. Fixed windows would
+/// differ between the members, and a tenant could exhaust each member's window in turn.
+#[derive(Debug, Default)]
+pub(super) struct SlidingWindow {
+    /// In ascending order of expiry.
+    pub(super) expiring_bytes: VecDeque<ExpiringBytes>,
+    pub(super) bytes: u64,
+}
+
+impl SlidingWindow {
+    pub(super) fn add(&mut self, expires_at: Duration, bytes: u64) {
+        self.bytes += bytes;
+        match self.expiring_bytes.back_mut() {
+            Some(last) if last.expires_at >= expires_at => last.bytes += bytes,
+            _ => self.expiring_bytes.push_back(ExpiringBytes { expires_at, bytes }),
+        }
+    }
+
+    pub(super) fn change_period(&mut self, old: Duration, new: Duration) {
+        for step in &mut self.expiring_bytes {
+            step.expires_at = (step.expires_at + new).saturating_sub(old);
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        while let Some(oldest) = self.expiring_bytes.front()
+            && oldest.expires_at <= now
+        {
+            self.bytes -= oldest.bytes;
+            self.expiring_bytes.pop_front();
+        }
     }
 }

@@ -15,7 +15,7 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
 use crate::Reader;
-use crate::view::decode;
+use crate::record::decode;
 
 /// The largest size of a pinned key with its value. The caller reads them, and they go into the
 /// WAL.

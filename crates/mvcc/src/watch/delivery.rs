@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use known_bugs::known_bug;
 
-use super::stream::StreamKey;
-use super::watcher::WatcherKey;
+use super::watcher::{StreamKey, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::{Event, EventBatch};
 

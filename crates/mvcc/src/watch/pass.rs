@@ -13,7 +13,8 @@ use super::Hub;
 use super::group::WatcherGroup;
 use super::watcher::WatcherKey;
 use crate::hash::parse_revision_key;
-use crate::view::{View, decode};
+use crate::record::decode;
+use crate::view::View;
 use crate::{Error, Event, EventKind, Rev};
 
 /// The number of watchers served in one pass. A revision that was begun is finished unless one

@@ -8,8 +8,7 @@ use std::time::Duration;
 use known_bugs::known_bug;
 use rustc_hash::FxBuildHasher;
 
-use super::stream::StreamKey;
-use super::watcher::{SyncState, Watcher, WatcherKey};
+use super::watcher::{StreamKey, SyncState, Watcher, WatcherKey};
 use super::{Hub, Kind, NO_WATCHER, Options, Response, StreamId};
 
 /// The minimum interval of progress notifications; more frequent ones would be too much load.

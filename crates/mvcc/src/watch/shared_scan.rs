@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use super::group::WatcherGroup;
 use super::pass::{ScanResult, SyncPass, WATCHERS_MAX};
-use super::watcher::{SyncState, WatcherKey};
+use super::watcher::{ScanKey, SyncState, WatcherKey};
 use super::{Hub, Response};
 use crate::Error;
 
@@ -68,13 +68,6 @@ struct SharedScan {
     /// Watchers leave the scan once it reaches this revision, so that a high write rate cannot
     /// starve the next scan.
     end: i64,
-}
-
-/// Identifies a scan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ScanKey {
-    tier: u8,
-    slot: u8,
 }
 
 impl SharedScan {

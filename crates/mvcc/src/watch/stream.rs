@@ -7,10 +7,6 @@ use super::pool::{MemoryPool, Reservations};
 use super::watcher::{Watcher, WatcherKey};
 use super::{Kind, Options, Response, StreamId};
 
-/// The key of a stream in [`Hub::streams`](super::Hub). It is used again after the stream was
-/// closed.
-pub(super) type StreamKey = usize;
-
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) id: StreamId,

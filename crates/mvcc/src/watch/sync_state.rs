@@ -4,8 +4,7 @@ use std::ops::Bound;
 
 use known_bugs::known_bug;
 
-use super::stream::StreamKey;
-use super::watcher::{SyncState, WatcherKey};
+use super::watcher::{StreamKey, SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::Reader;
 

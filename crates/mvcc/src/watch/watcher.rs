@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use super::group::Keys;
-use super::shared_scan::ScanKey;
-use super::stream::StreamKey;
 use crate::EventKind;
 
 /// The key of a watcher in [`Hub::watchers`](super::Hub). It is used again after the watcher was
 /// removed.
 pub(super) type WatcherKey = usize;
+/// The key of a stream in [`Hub::streams`](super::Hub). It is used again after the stream was
+/// closed.
+pub(super) type StreamKey = usize;
 
 #[derive(Debug)]
 pub(super) struct Watcher {
@@ -44,6 +45,13 @@ pub(super) enum SyncState {
     Stalled,
     /// Canceled by a compaction. Its ID stays in use, as in etcd.
     Compacted,
+}
+
+/// Identifies a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ScanKey {
+    pub(super) tier: u8,
+    pub(super) slot: u8,
 }
 
 impl Watcher {

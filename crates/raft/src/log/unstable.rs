@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::EntryId;
+use crate::entry_id::EntryId;
 use crate::logger::{Logger, log_line};
 use crate::pb::{Entry, Snapshot};
 

@@ -4,12 +4,13 @@ use std::fmt::Arguments;
 
 use bytes::Bytes;
 
-use super::{Raft, StateType};
+use super::Raft;
 use crate::config::NONE;
 use crate::error::Error;
 use crate::logger::log_line;
 use crate::pb::{Message, MessageType};
 use crate::quorum::VoteResult;
+use crate::status::StateType;
 use crate::storage::Storage;
 use crate::tracker::VoteTally;
 

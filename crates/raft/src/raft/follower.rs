@@ -1,12 +1,13 @@
 //! Followers: accepting entries and snapshots, and forwarding requests to the leader.
 
-use super::{Raft, StateType};
+use super::Raft;
 use crate::config::{NONE, ReadOnlyOption};
+use crate::entry_id::EntryId;
 use crate::error::Error;
-use crate::log::EntryId;
 use crate::logger::log_line;
 use crate::pb::{Message, MessageType, Snapshot};
 use crate::read_only::ReadState;
+use crate::status::StateType;
 use crate::storage::Storage;
 
 use super::election::Campaign;

@@ -1,12 +1,13 @@
 //! Leaders: replication, commitment, reads and leadership transfer.
 
-use super::{EntrySizes, Raft, StateType};
+use super::{EntrySizes, Raft};
 use crate::config::NONE;
 use crate::describe::describe_conf_change;
+use crate::entry_id::EntryId;
 use crate::error::Error;
-use crate::log::EntryId;
 use crate::logger::log_line;
 use crate::pb::{Entry, EntryType, Message, MessageType};
+use crate::status::StateType;
 use crate::storage::{Storage, StorageError};
 use crate::trace::TraceEventType;
 use crate::tracker::ProgressState;

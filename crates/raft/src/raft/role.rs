@@ -1,42 +1,12 @@
-//! The roles of a member, and the changes between them.
-
-use std::fmt;
+//! The changes between the roles of a member.
 
 use super::{LeaderState, Raft};
 use crate::config::NONE;
 use crate::logger::log_line;
 use crate::pb::Entry;
+use crate::status::StateType;
 use crate::storage::Storage;
 use crate::trace::TraceEventType;
-
-/// The role of a member.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StateType {
-    /// Follows a leader, or waits until there is one.
-    #[default]
-    Follower,
-    /// Asks for votes in an election.
-    Candidate,
-    /// Replicates its log to the others.
-    Leader,
-    /// Asks in a pre-vote whether it could win an election.
-    PreCandidate,
-}
-
-impl fmt::Display for StateType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "State{self:?}")
-    }
-}
-
-/// State that need not survive a crash.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SoftState {
-    /// The leader's ID, 0 if unknown.
-    pub lead: u64,
-    /// The role of this member.
-    pub raft_state: StateType,
-}
 
 impl<S: Storage> Raft<S> {
     fn reset(&mut self, term: u64) {

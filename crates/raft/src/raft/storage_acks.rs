@@ -1,10 +1,11 @@
 //! Acknowledgements of the storage and the state machine: which entries and snapshots are durable
 //! or applied.
 
-use super::{Raft, StateType};
-use crate::log::EntryId;
+use super::Raft;
+use crate::entry_id::EntryId;
 use crate::logger::log_line;
 use crate::pb::{Entry, MessageType, Snapshot};
+use crate::status::StateType;
 use crate::storage::Storage;
 
 /// The total size of some entries in bytes.

@@ -1,8 +1,9 @@
 //! The logical clock: election and heartbeat timers, measured in ticks.
 
-use super::{Raft, StateType};
+use super::Raft;
 use crate::config::NONE;
 use crate::rng::Rng;
+use crate::status::StateType;
 use crate::storage::Storage;
 
 /// Timeouts and elapsed times, in ticks.

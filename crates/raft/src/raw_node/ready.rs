@@ -1,10 +1,11 @@
 //! Returns pending work to the application as a [`Ready`], and handles its acknowledgement.
 
 use super::RawNode;
-use crate::log::EntryId;
+use crate::entry_id::EntryId;
 use crate::pb::{Entry, HardState, Message, Snapshot};
-use crate::raft::{EntrySizes, SoftState};
+use crate::raft::EntrySizes;
 use crate::read_only::ReadState;
+use crate::status::SoftState;
 use crate::storage::Storage;
 use crate::trace::TraceEventType;
 

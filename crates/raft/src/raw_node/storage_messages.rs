@@ -3,7 +3,7 @@
 
 use super::{RawNode, Ready};
 use crate::config::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD};
-use crate::log::EntryId;
+use crate::entry_id::EntryId;
 use crate::pb::{HardState, Message, MessageType};
 use crate::storage::Storage;
 

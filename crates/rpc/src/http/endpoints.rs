@@ -24,7 +24,7 @@ use std::sync::mpsc::SyncSender;
 
 use ::standby::{FilterDecision, Requirement};
 use api::http::ClientEndpoint;
-pub(crate) use body::{RequestBody, ResponseBody};
+pub(crate) use body::{BodyChunks, RequestBody, ResponseBody};
 use bytes::Bytes;
 use checks::{Check, CheckGroup};
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};

@@ -22,11 +22,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::Port;
 use crate::call::ConnectionKey;
-use crate::http::endpoints::{HttpEndpoints, RequestBody, ResponseBody};
+use crate::http::endpoints::{BodyChunks, HttpEndpoints, RequestBody, ResponseBody};
 use crate::http::gateway::{AbortOnDrop, Body, Permits};
 use crate::task::TaskMessage;
 use crate::task::reservation::{Purpose, TaskReservation};
-use crate::task::response_part::{HttpResponsePart, PartContent};
+use crate::task::response_part::{HttpResponsePart, PartContent, PartSender};
 use crate::transport::Remote;
 
 /// The backpressure threshold: a task pauses while its response has more unsent bytes than this.
@@ -73,45 +73,6 @@ struct HttpStream {
     withheld_permits: usize,
     #[expect(dead_code, reason = "dropping it cancels the task")]
     task: AbortOnDrop,
-}
-
-/// The body of a request, as it arrives.
-#[derive(Debug)]
-pub(crate) struct BodyChunks {
-    chunks: mpsc::UnboundedReceiver<Bytes>,
-    sender: PartSender,
-    pub(crate) permits: Permits,
-}
-
-#[derive(Clone, Debug)]
-struct PartSender {
-    to_reactor: mpsc::UnboundedSender<TaskMessage>,
-    key: ConnectionKey,
-    stream: StreamId,
-}
-
-impl PartSender {
-    fn send(&self, content: PartContent) {
-        // If the reactor is gone, so is the connection.
-        let _ = self.to_reactor.send(TaskMessage::HttpResponsePart(
-            self.key,
-            HttpResponsePart { stream: self.stream, content },
-        ));
-    }
-}
-
-impl BodyChunks {
-    /// The next chunk; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Option<Bytes> {
-        let chunk = self.chunks.recv().await?;
-        self.sender.send(PartContent::Consumed(chunk.len()));
-        Some(chunk)
-    }
-
-    /// Leaves a permit with the connection, which returns it when it has capacity for the response.
-    pub(crate) fn hold_permit(&self, permit: OwnedSemaphorePermit) {
-        self.sender.send(PartContent::Permit(permit));
-    }
 }
 
 impl HttpStreams {

@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use http::response;
 use http2::StreamId;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use super::TaskMessage;
+use crate::call::ConnectionKey;
 
 /// A message from a task to the connection.
 #[derive(Debug)]
@@ -29,4 +32,21 @@ pub(crate) enum PartContent {
     End,
     /// The task has given up the response, because the client does not read it and memory is short.
     Reset,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct PartSender {
+    pub(crate) to_reactor: mpsc::UnboundedSender<TaskMessage>,
+    pub(crate) key: ConnectionKey,
+    pub(crate) stream: StreamId,
+}
+
+impl PartSender {
+    pub(crate) fn send(&self, content: PartContent) {
+        // If the reactor is gone, so is the connection.
+        let _ = self.to_reactor.send(TaskMessage::HttpResponsePart(
+            self.key,
+            HttpResponsePart { stream: self.stream, content },
+        ));
+    }
 }

@@ -12,9 +12,8 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::framing::{Framing, invalid};
-use crate::client::{timed_out, with_timeout};
 use crate::incoming::{BodyError, MinThroughput, RESPONSE_BYTES_MAX, ThroughputMeter};
-use crate::io::Connection;
+use crate::io::{Connection, timed_out, with_timeout};
 use crate::schedule::AlignedSchedule;
 
 /// The buffer begins with the first size, and doubles whenever a read fills it. The second size

@@ -8,34 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::plan::{Action, Counts, Operation, Plan};
+use super::plan::{Counts, OnConflict, Operation, Plan};
 use super::transaction::{Commit, commit};
 use super::walk::{Batch, BatchIterator};
 use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::Error;
-use crate::http::Sink;
+use crate::reply::Sink;
 use crate::store::Store;
 use crate::wire::{Key, display};
-
-/// What to do with the conflicts that the preview showed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum OnConflict {
-    Stop,
-    Skip,
-    Overwrite,
-}
-
-impl OnConflict {
-    /// Whether a key with this action is left alone.
-    pub(super) fn skips(self, action: Action) -> bool {
-        action == Action::Conflict && self != Self::Overwrite
-    }
-}
 
 /// Why a job ended early.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::file::FORMAT;
 use crate::error::Result;
-use crate::http::Sink;
+use crate::reply::Sink;
 use crate::store::{Fields, KeySpan, Scan, Store};
 use crate::wire::{Base64, Id};
 

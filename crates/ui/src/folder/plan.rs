@@ -30,6 +30,22 @@ pub(super) enum Action {
     Export,
 }
 
+/// What to do with the conflicts that the preview showed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum OnConflict {
+    Stop,
+    Skip,
+    Overwrite,
+}
+
+impl OnConflict {
+    /// Whether a key with this action is left alone.
+    pub(super) fn skips(self, action: Action) -> bool {
+        action == Action::Conflict && self != Self::Overwrite
+    }
+}
+
 /// The number of keys for each action.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Counts {

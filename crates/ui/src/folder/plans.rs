@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::apply::{Job, OnConflict};
-use super::plan::Plan;
+use super::apply::Job;
+use super::plan::{OnConflict, Plan};
 use crate::error::{Code, Result};
 
 const PLANS_MAX: usize = 4;

@@ -9,7 +9,7 @@ use super::plans::Plans;
 use super::walk::{BatchIterator, Item};
 use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::{Code, Result};
-use crate::http::Sink;
+use crate::reply::Sink;
 use crate::store::{KeySpan, Store};
 use crate::wire::{Id, Key};
 

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use client::{Client, Compare, Comparison, Delete, Get, Put, ResponseOp};
 
 use super::LISTED_KEYS_MAX;
-use super::apply::OnConflict;
-use super::plan::{Action, Operation, Plan};
+use super::plan::{Action, OnConflict, Operation, Plan};
 use super::walk::{Batch, range_response};
 
 /// How a transaction ended.

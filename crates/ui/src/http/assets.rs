@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::reply::{self, Response};
 use crate::error::{Code, Result};
+use crate::reply::{self, Response};
 
 const ASSETS: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 

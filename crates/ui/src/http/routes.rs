@@ -12,12 +12,12 @@ use serde_json::json;
 use tokio::sync::{Semaphore, watch};
 
 use super::guard::Guard;
-use super::reply::{self, Response, Sink};
 use crate::Options;
 use crate::cluster::{self, OverviewReceiver, Traffic};
 use crate::error::{Code, Result};
 use crate::folder::{self, Export, Plan, Plans};
 use crate::keys::{self, Depth};
+use crate::reply::{self, Response, Sink};
 use crate::store::Store;
 use crate::usage;
 use crate::wire::Base64;

@@ -13,7 +13,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::cluster::OverviewReceiver;
 use crate::error::{Code, Error, Result};
-use crate::http::Sink;
+use crate::reply::Sink;
 use crate::store::{KeySpan, Store};
 use crate::wire::{Base64, Key};
 

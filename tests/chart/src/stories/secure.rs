@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::{NAME, define_resources, pod, restore, upgrade};
 use crate::clients::{ClientConfig, Writer};
-use crate::namespace::{IMAGE, Namespace, items, text};
-use crate::{Options, Result, ensure, expect_text, node, values};
+use crate::namespace::{IMAGE, Namespace};
+use crate::{Options, Result, ensure, expect_text, items, node, text, values};
 
 pub(super) fn run(ns: &Namespace, _: &mut Page, _: &Options) -> Result {
     let s3 = Seaweed::start(node::ADDRESS, &ns.dir.join("s3"))?;

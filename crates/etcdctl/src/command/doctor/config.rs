@@ -14,7 +14,6 @@ use crate::exit::{ERROR, Exit};
 use crate::printable::escape;
 use crate::server_binary;
 use crate::session::{Action, Session};
-use crate::table::text;
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     "config [options] [-- <flags of the member>]",
@@ -39,11 +38,11 @@ The exit code is 2 if the server would not start, 1 if it would start with warni
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
     Flag::new("env-file", Kind::List, "[]", "the member's environment files, in systemd or shell syntax"),
-    text("unit", "the name or path of the member's systemd unit"),
-    text("pod", "the manifest of the member's pod"),
-    text("pid", "the PID of the member's running process"),
-    text("config-file", "the member's configuration file"),
-    text("server", "path to quorate's etcd binary (default: next to etcdctl, or on PATH)"),
+    Flag::text("unit", "the name or path of the member's systemd unit"),
+    Flag::text("pod", "the manifest of the member's pod"),
+    Flag::text("pid", "the PID of the member's running process"),
+    Flag::text("config-file", "the member's configuration file"),
+    Flag::text("server", "path to quorate's etcd binary (default: next to etcdctl, or on PATH)"),
 ];
 
 const CHECK: &str = "settings";

@@ -11,9 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Member;
-use super::sampler::query_all;
 use super::selection::Sort;
+use super::{Member, query_all};
 use crate::debug_endpoint::{self, DebugEndpoint};
 
 const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {

@@ -9,8 +9,7 @@ use api::etcdserverpb::StatusResponse;
 use metrics::Readings;
 use tokio::time::Instant;
 
-use super::Member;
-use super::sampler::query_all;
+use super::{Member, query_all};
 
 /// A sample of a member's state.
 #[derive(Clone, Debug)]

@@ -74,18 +74,3 @@ fn ticks(period: Duration) -> Interval {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }
-
-/// Queries all members concurrently, and returns the responses in the order of the members.
-pub(super) async fn query_all<F>(members: &[Member], query: impl Fn(Member) -> F) -> Vec<F::Output>
-where
-    F: Future<Output: Send + 'static> + Send + 'static,
-{
-    let mut tasks = JoinSet::new();
-    for (number, member) in members.iter().enumerate() {
-        let response = query(member.clone());
-        tasks.spawn(async move { (number, response.await) });
-    }
-    let mut responses = tasks.join_all().await;
-    responses.sort_unstable_by_key(|(number, _)| *number);
-    responses.into_iter().map(|(_, response)| response).collect()
-}

@@ -8,12 +8,12 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::io::Buffers;
 use crate::http::gateway::{Body, Permits, Source};
-use crate::http::streams::BodyChunks;
 use crate::task::reservation::TaskReservation;
+use crate::task::response_part::{PartContent, PartSender};
 
 /// What a client sends after the headers. It counts as an incomplete request until it is released
 /// or this is dropped.
@@ -27,6 +27,28 @@ pub(crate) struct RequestBody {
 enum Input {
     Http1(Incoming, Buffers),
     Http2(BodyChunks),
+}
+
+/// The body of a request, as it arrives.
+#[derive(Debug)]
+pub(crate) struct BodyChunks {
+    pub(crate) chunks: mpsc::UnboundedReceiver<Bytes>,
+    pub(crate) sender: PartSender,
+    pub(crate) permits: Permits,
+}
+
+impl BodyChunks {
+    /// The next chunk; `None` at the end.
+    pub(crate) async fn next(&mut self) -> Option<Bytes> {
+        let chunk = self.chunks.recv().await?;
+        self.sender.send(PartContent::Consumed(chunk.len()));
+        Some(chunk)
+    }
+
+    /// Leaves a permit with the connection, which returns it when it has capacity for the response.
+    pub(crate) fn hold_permit(&self, permit: OwnedSemaphorePermit) {
+        self.sender.send(PartContent::Permit(permit));
+    }
 }
 
 impl RequestBody {

@@ -1,68 +1,15 @@
-//! The sliding-window rate limit of `written=`, and the checkpoint that preserves it across a
-//! restart.
-//!
-//! The bytes of a put count for one period from when the member applies it. Fixed windows would
-//! differ between the members, and a tenant could exhaust each member's window in turn.
+//! The checkpoint that preserves the windows of `written=` across a restart.
 
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use backend::Bucket;
 
+use super::account::ExpiringBytes;
 use super::accounting::Accounting;
 use super::size;
-use crate::view::decode;
+use crate::record::decode;
 use crate::{Rev, Store};
-
-/// The number of steps in the window. The puts of one step expire together, so each expires up to
-/// one step early.
-pub const PERIOD_STEPS: u32 = 16;
-
-/// The beginning of the step that contains `time`.
-pub(super) fn step_start(time: Duration, period: Duration) -> Duration {
-    time - Duration::from_nanos((time.as_nanos() % (period / PERIOD_STEPS).as_nanos()) as u64)
-}
-
-/// Written bytes that leave the window at the same time.
-#[derive(Debug)]
-struct ExpiringBytes {
-    expires_at: Duration,
-    bytes: u64,
-}
-
-/// The written bytes of an account, without those since the last tick.
-#[derive(Debug, Default)]
-pub(super) struct SlidingWindow {
-    /// In ascending order of expiry.
-    expiring_bytes: VecDeque<ExpiringBytes>,
-    pub(super) bytes: u64,
-}
-
-impl SlidingWindow {
-    pub(super) fn add(&mut self, expires_at: Duration, bytes: u64) {
-        self.bytes += bytes;
-        match self.expiring_bytes.back_mut() {
-            Some(last) if last.expires_at >= expires_at => last.bytes += bytes,
-            _ => self.expiring_bytes.push_back(ExpiringBytes { expires_at, bytes }),
-        }
-    }
-
-    pub(super) fn change_period(&mut self, old: Duration, new: Duration) {
-        for step in &mut self.expiring_bytes {
-            step.expires_at = (step.expires_at + new).saturating_sub(old);
-        }
-    }
-
-    pub(super) fn expire(&mut self, now: Duration) {
-        while let Some(oldest) = self.expiring_bytes.front()
-            && oldest.expires_at <= now
-        {
-            self.bytes -= oldest.bytes;
-            self.expiring_bytes.pop_front();
-        }
-    }
-}
 
 /// The cap on one step's bytes when a checkpoint is loaded, so that no sum overflows.
 const STEP_BYTES_MAX: u64 = 1 << 40;

@@ -13,15 +13,15 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::error::Error;
 
-pub(super) const BINARY: &str = "application/octet-stream";
-pub(super) const JSON: &str = "application/json";
-pub(super) const JSON_LINES: &str = "application/x-ndjson";
+pub(crate) const BINARY: &str = "application/octet-stream";
+pub(crate) const JSON: &str = "application/json";
+pub(crate) const JSON_LINES: &str = "application/x-ndjson";
 
 /// The number of chunks that a stream buffers before it applies backpressure.
 const QUEUED_MAX: usize = 4;
 
 type Body = UnsyncBoxBody<Bytes, io::Error>;
-pub(super) type Response = hyper::Response<Body>;
+pub(crate) type Response = hyper::Response<Body>;
 
 fn response(content_type: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
@@ -29,22 +29,22 @@ fn response(content_type: &'static str, body: Body) -> Response {
     response
 }
 
-pub(super) fn buffered(content_type: &'static str, body: Bytes) -> Response {
+pub(crate) fn buffered(content_type: &'static str, body: Bytes) -> Response {
     response(content_type, Full::new(body).map_err(|never| match never {}).boxed_unsync())
 }
 
-pub(super) fn json(value: &Value) -> Response {
+pub(crate) fn json(value: &Value) -> Response {
     buffered(JSON, value.to_string().into())
 }
 
-pub(super) fn error(error: &Error) -> Response {
+pub(crate) fn error(error: &Error) -> Response {
     let mut response = json(&json!({ "error": error }));
     *response.status_mut() = error.code.status();
     response
 }
 
 /// Returns a response whose body is what is written to the sink. It ends when the sink is dropped.
-pub(super) fn streamed(
+pub(crate) fn streamed(
     content_type: &'static str,
     permit: OwnedSemaphorePermit,
 ) -> (Sink, Response) {
@@ -80,7 +80,7 @@ impl Sink {
     }
 
     /// Runs `work` until it ends or the web UI closes the stream. Its error becomes the last line.
-    pub(super) async fn run(&self, work: impl Future<Output = Result<(), Error>>) {
+    pub(crate) async fn run(&self, work: impl Future<Output = Result<(), Error>>) {
         if let Some(Err(error)) = self.while_open(work).await {
             self.line(json!({ "type": "error", "error": error })).await;
         }
@@ -88,7 +88,7 @@ impl Sink {
 
     /// Like [`Self::run`], but an error breaks the connection, so that the web UI does not save
     /// half a file.
-    pub(super) async fn run_download(&self, work: impl Future<Output = Result<(), Error>>) {
+    pub(crate) async fn run_download(&self, work: impl Future<Output = Result<(), Error>>) {
         if let Some(Err(error)) = self.while_open(work).await {
             let _ = self.sender.send(Err(io::Error::other(error.message))).await;
         }
