@@ -3,8 +3,7 @@
 mod status;
 mod wiring;
 
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ::standby::takeover::Plan;
@@ -14,7 +13,7 @@ use rpc::{Limits, ReactorMessage, State};
 use tracing::info;
 
 pub use self::status::MemberStatus;
-use self::wiring::{Components, Disks};
+use self::wiring::{Components, Disks, Features};
 use crate::config::options;
 use crate::config::reconfigure::{Reconfigurer, StartupPipes};
 use crate::config::security::Security;
@@ -252,23 +251,12 @@ impl Member {
             heal_record.start_at(&restored.applier, &restored.replica);
         }
 
-        let (ready, became_ready) = mpsc::channel();
-        let descriptors = ports.descriptors();
-        let components = Components {
-            restored,
-            disks,
-            events,
-            inputs,
-            tracer,
-            reporters,
-            standby,
-            failover_detector,
-            descriptors,
-        };
-        let threads = context.start_threads(&shared, components, start_mode, &ready)?;
+        let components = Components { restored, disks, events, inputs, reporters };
+        let features = Features { start_mode, standby, failover_detector };
+        let threads =
+            context.start_threads(&shared, components, features, tracer, ports.descriptors())?;
         let client_addresses = ports.client_addresses();
-        let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready);
-        let acceptors = match acceptors {
+        let acceptors = match ports.start(&shared, security, &threads.transport) {
             Ok(acceptors) => acceptors,
             Err(error) => {
                 threads.stop();

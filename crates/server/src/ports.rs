@@ -7,7 +7,6 @@ pub(crate) mod peer_port;
 pub(crate) mod probe_port;
 
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender};
 use std::thread::JoinHandle;
 
 use transport::Transport;
@@ -18,6 +17,7 @@ use self::listener::Stopper;
 use self::peer_port::PeerPort;
 use crate::config::security::Security;
 use crate::shared::Shared;
+use crate::shared::readiness::Readiness;
 use crate::shared::spawn::join;
 use crate::{Config, LaunchError};
 
@@ -47,30 +47,29 @@ impl Ports {
         self.clients.addresses()
     }
 
-    /// Starts the acceptors. Clients are served once `became_ready`, the other end of `ready`, says
-    /// so.
+    /// Starts the acceptors. Clients are served once the member is ready.
     pub(crate) fn start(
         self,
         shared: &Shared<'_>,
         security: &Security,
         transport: &Arc<Transport>,
-        ready: Sender<bool>,
-        became_ready: Receiver<bool>,
     ) -> Result<Acceptors, LaunchError> {
         let Self { peers, clients, limits } = self;
         let stopper = Stopper::new().map_err(LaunchError::resources)?;
+        let readiness = Arc::clone(&shared.readiness);
         let mut threads = vec![peers.start(transport, limits.peers.clone(), &stopper)?];
-        let clients = clients.start(shared, security, &limits, &stopper, became_ready);
-        threads.extend(clients.inspect_err(|_| stopper.stop())?);
-        Ok(Acceptors { ready, stopper, threads })
+        threads.extend(clients.start(shared, security, &limits, &stopper).inspect_err(|_| {
+            stopper.stop();
+            readiness.cancel();
+        })?);
+        Ok(Acceptors { readiness, stopper, threads })
     }
 }
 
 /// The running acceptors.
 #[derive(Debug)]
 pub(crate) struct Acceptors {
-    /// Notifies the client acceptor that the member is ready, or that it stops before that.
-    ready: Sender<bool>,
+    readiness: Arc<Readiness>,
     stopper: Stopper,
     threads: Vec<JoinHandle<()>>,
 }
@@ -78,7 +77,7 @@ pub(crate) struct Acceptors {
 impl Acceptors {
     pub(crate) fn stop(self) {
         self.stopper.stop();
-        let _ = self.ready.send(false);
+        self.readiness.cancel();
         self.threads.into_iter().for_each(join);
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod inboxes;
 pub(crate) mod internal_request_durations;
 pub(crate) mod notices;
 pub(crate) mod queues;
+pub(crate) mod readiness;
 pub(crate) mod spawn;
 pub(crate) mod sync;
 
@@ -24,6 +25,7 @@ use self::applied_index::AppliedIndex;
 use self::heal_record::HealRecord;
 use self::notices::Notices;
 use self::queues::{APPLY_INPUTS_MAX, CONSENSUS_EVENTS_MAX};
+use self::readiness::Readiness;
 use crate::{Config, ETCD_VERSION, GO_VERSION};
 
 /// The context passed to each thread's `start` function.
@@ -37,6 +39,7 @@ pub(crate) struct Shared<'a> {
     pub(crate) state: Arc<State>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) notices: Notices,
+    pub(crate) readiness: Arc<Readiness>,
     /// Set with self-healing, also in a dry run.
     pub(crate) self_heal: Option<Arc<HealRecord>>,
     /// The consensus queue.
@@ -75,6 +78,7 @@ impl<'a> Shared<'a> {
             metrics: Arc::new(new_metrics(config, state.member_id)),
             state: Arc::new(state),
             notices,
+            readiness: Arc::new(Readiness::new(config.self_heal, extra_settings.standby())),
             self_heal,
             consensus,
             consensus_task: SharedTask::default(),

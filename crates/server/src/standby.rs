@@ -27,7 +27,6 @@ use tokio::sync::{Mutex, mpsc};
 use tracing::info;
 
 pub(crate) use self::failover_detector::SharedDetector;
-pub(crate) use self::startup::Startup;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::start::systemd_report::StartReport;
@@ -40,7 +39,6 @@ const PROGRESS_BYTES: u64 = 256 << 20;
 /// The panic payload with which a standby exits after accepting a failover. It next starts in the
 /// new cluster, so a panic hook may restart the process, as the `etcd` binary does.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct RestartToTakeOver;
 
 /// Completes a failover that the member has accepted, and returns the last one. This does not
@@ -143,11 +141,12 @@ impl Tasks {
         Self { context: Arc::new(context), calls }
     }
 
+    /// Spawns the tasks. `commit_index` is the one in the WAL.
     pub(crate) fn start(
         self,
         shared: &Shared<'_>,
         requests: &Arc<PeerRequests>,
-        startup: Startup,
+        commit_index: u64,
         guard: DiskGuard,
         runtime: &Handle,
     ) {
@@ -166,6 +165,7 @@ impl Tasks {
             Arc::clone(&shared.metrics),
             guard,
         ));
-        runtime.spawn(startup::run(startup, context, Arc::clone(requests), calls));
+        let readiness = Arc::clone(&shared.readiness);
+        runtime.spawn(startup::run(commit_index, readiness, context, Arc::clone(requests), calls));
     }
 }

@@ -1,5 +1,5 @@
-//! The `self-heal` thread, which runs the [`Monitor`]. It gates the readiness notification on its
-//! way to the acceptor, and snapshots on their way from consensus to apply.
+//! The `self-heal` thread, which runs the [`Monitor`]. It decides when clients may be served, and
+//! gates snapshots on their way from consensus to apply.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,6 +27,7 @@ use crate::shared::Shared;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
+use crate::shared::readiness::{Condition, Readiness};
 use crate::shared::spawn::{join, new_runtime, start_thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -63,15 +64,12 @@ impl MonitorHandle {
     }
 }
 
-/// Starts the thread. It forwards the notification from `published` to `ready` when clients may be
-/// served.
+/// Starts the thread.
 pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
     record: &Arc<HealRecord>,
     start_mode: &Start,
-    published: Receiver<bool>,
-    ready: Sender<bool>,
 ) -> Result<MonitorHandle, LaunchError> {
     let config = shared.config;
     let files = config.files();
@@ -108,8 +106,7 @@ pub(crate) fn start(
         alarm_throttle: Throttle::new(LOG_REPEAT_INTERVAL),
         notices: shared.notices.clone(),
         inputs,
-        published,
-        ready,
+        readiness: Arc::clone(&shared.readiness),
         consensus: shared.consensus.clone(),
         apply: shared.apply.clone(),
     };
@@ -147,8 +144,7 @@ struct MonitorThread {
     alarm_throttle: Throttle<Instant>,
     notices: Notices,
     inputs: Receiver<MonitorInput>,
-    published: Receiver<bool>,
-    ready: Sender<bool>,
+    readiness: Arc<Readiness>,
     consensus: tokio::sync::mpsc::Sender<Event>,
     apply: SyncSender<apply::Input>,
 }
@@ -307,11 +303,11 @@ impl MonitorThread {
             self.monitor.last_result(),
             Some(HashCheckResult::Confirmed | HashCheckResult::Unknown)
         );
-        if (has_passed_check || !self.checks_before_serving)
+        if self.readiness.is_next(Condition::SelfHeal)
+            && (has_passed_check || !self.checks_before_serving)
             && self.monitor.may_serve(&self.hash_checker.requests.state.cluster())
-            && let Ok(is_ready) = self.published.try_recv()
         {
-            let _ = self.ready.send(is_ready);
+            self.readiness.meet(Condition::SelfHeal);
         }
     }
 

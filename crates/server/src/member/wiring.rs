@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, SyncSender};
 use std::thread::JoinHandle;
 
 use apply::Applier;
@@ -11,16 +11,17 @@ use backend::Committer;
 use platform::{Layered, OsClock};
 use replica::boot::Start;
 use replica::{Event, LogWriter};
-use rpc::Tracer;
+use rpc::{Tracer, WatchInput};
 use tracing::warn;
 use wal::snap::Snapshotter;
 
 use super::LaunchContext;
 use crate::config::options;
+use crate::heal::monitor::MonitorHandle;
 use crate::peers::Peers;
 use crate::ports::connection_limit::FdBudget;
 use crate::shared::Shared;
-use crate::standby::{SharedDetector, Startup};
+use crate::standby::SharedDetector;
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
@@ -47,103 +48,63 @@ pub(super) struct Components {
     pub(super) events: tokio::sync::mpsc::Receiver<Event>,
     /// The queue of the apply thread.
     pub(super) inputs: Receiver<apply::Input>,
-    pub(super) tracer: Option<Tracer>,
     pub(super) reporters: Reporters,
-    pub(super) standby: Option<standby::Tasks>,
-    pub(super) failover_detector: Arc<SharedDetector>,
-    pub(super) descriptors: Arc<FdBudget>,
 }
 
-impl LaunchContext<'_> {
-    /// Starts the threads. `ready` is notified when the member may serve.
-    pub(super) fn start_threads(
-        &self,
-        shared: &Shared<'_>,
-        components: Components,
-        start_mode: &Start,
-        ready: &Sender<bool>,
-    ) -> Result<Threads, LaunchError> {
-        let Components {
-            restored,
-            disks,
-            events,
-            inputs,
-            tracer,
-            reporters,
-            standby,
-            failover_detector,
-            descriptors,
-        } = components;
-        let Restored {
-            applier,
-            hub,
-            replica,
-            committer,
-            mut writer,
-            wal_dir,
-            forced: forced_cluster,
-            peers,
-            origin,
-        } = restored;
-        let self_heal = self.config.self_heal;
-        let readers = (applier.reader(), applier.leases());
-        // The readiness notification is gated by self-healing, and then by standby startup.
-        let (published_tx, published_rx) = mpsc::channel();
-        let (to_standby_startup, admit_rx) = mpsc::channel();
-        let admit_tx = if standby.is_some() { to_standby_startup } else { ready.clone() };
-        let mut publisher =
-            Publisher::new(shared, if self_heal { published_tx } else { admit_tx.clone() });
-        publisher.publish_all(&applier);
-        if standby.is_some() {
-            // A standby may never have a leader, so the attributes published by an earlier run make
-            // it ready.
-            publisher.report_ready(&applier);
-        }
+/// What startup has prepared for self-healing and standbys.
+pub(super) struct Features<'a> {
+    pub(super) start_mode: &'a Start,
+    pub(super) standby: Option<standby::Tasks>,
+    pub(super) failover_detector: Arc<SharedDetector>,
+}
 
-        let standby_context = standby.as_ref().map(|tasks| Arc::clone(&tasks.context));
-        let identity = PeerIdentity {
-            version_pin: self.version_pin,
-            standby: standby_context,
-            failover_detector,
-            origin,
-        };
-        let peers = self.start_peers(shared, &applier, &peers, &reporters, identity)?;
-        let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
-        if let Some(tasks) = standby {
-            let commit_index = replica.logged_commit();
-            let startup = Startup { commit_index, published: admit_rx, ready: ready.clone() };
-            tasks.start(
-                shared,
-                &peers.requests,
-                startup,
-                disks.guard.clone(),
-                peers.transport.handle(),
+impl Features<'_> {
+    /// Starts the tasks of a standby and the thread `self-heal`, if the member has them.
+    fn start(
+        self,
+        shared: &Shared<'_>,
+        components: &Components,
+        peers: &Peers,
+    ) -> Result<Option<MonitorHandle>, LaunchError> {
+        if let Some(tasks) = self.standby {
+            let commit_index = components.restored.replica.logged_commit();
+            let guard = components.disks.guard.clone();
+            tasks.start(shared, &peers.requests, commit_index, guard, peers.transport.handle());
+        }
+        let start = |record| heal::monitor::start(shared, &peers.requests, record, self.start_mode);
+        shared.self_heal.as_ref().map(start).transpose()
+    }
+}
+
+impl Components {
+    /// Writes the entries of `--force-new-cluster`. Nothing may reject the startup after this.
+    fn write_forced_cluster(&mut self) -> Result<(), LaunchError> {
+        let Some(forced_cluster) = self.restored.forced.take() else { return Ok(()) };
+        let writer = &mut self.restored.writer;
+        for path in forced_cluster.write(&mut writer.log, &writer.snapshotter)? {
+            warn!(
+                path = %path.display(),
+                advice = "it may have later writes of the former cluster. To get them, restore this file as a snapshot without a hash check. Otherwise delete it",
+                "set aside a snapshot that this member had received, but not installed"
             );
         }
-        let start_monitor = |heal_record| {
-            heal::monitor::start(
-                shared,
-                &peers.requests,
-                heal_record,
-                start_mode,
-                published_rx,
-                admit_tx,
-            )
-        };
-        let monitor = shared.self_heal.as_ref().map(start_monitor).transpose()?;
+        Ok(())
+    }
+
+    /// Starts the stages behind the client I/O threads, from the last to the first. Also returns the
+    /// queue of the thread `watch`.
+    fn start_stages(
+        self,
+        shared: &Shared<'_>,
+        publisher: Publisher,
+        peers: Peers,
+        monitor: Option<MonitorHandle>,
+    ) -> Result<(Threads, SyncSender<WatchInput>), LaunchError> {
+        let Self { restored, disks, events, inputs, reporters } = self;
+        let Restored { applier, hub, replica, committer, writer, wal_dir, .. } = restored;
         let monitor_queue = monitor.as_ref().map(|monitor| monitor.queue.clone());
         // A dry run does not delay snapshots.
-        let snapshot_gate = if self_heal { monitor_queue.clone() } else { None };
-        if let Some(forced_cluster) = forced_cluster {
-            // From here on, startup cannot be rejected.
-            for path in forced_cluster.write(&mut writer.log, &writer.snapshotter)? {
-                warn!(
-                    path = %path.display(),
-                    advice = "it may have later writes of the former cluster. To get them, restore this file as a snapshot without a hash check. Otherwise delete it",
-                    "set aside a snapshot that this member had received, but not installed"
-                );
-            }
-        }
+        let snapshot_gate = if shared.config.self_heal { monitor_queue.clone() } else { None };
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
         let disk_guard = disks.guard.clone();
         disk_guard.configure(&applier);
@@ -170,9 +131,6 @@ impl LaunchContext<'_> {
         )
         // Apply holds a sender of its own queue, so it does not end by itself.
         .inspect_err(|_| drop(shared.apply.send(apply::Input::Stop)))?;
-        let access_log = reporters.access_log_queue();
-        let client_io =
-            threads::client_io::start(shared, to_watch, forwarder, readers, tracer, access_log);
         let threads = Threads {
             inboxes: Arc::clone(&shared.inboxes),
             client_io: Vec::new(),
@@ -189,9 +147,32 @@ impl LaunchContext<'_> {
             requests: peers.requests,
             monitor,
             reporters,
-            files: self.config.files(),
+            files: shared.config.files(),
         };
-        match client_io {
+        Ok((threads, to_watch))
+    }
+}
+
+impl LaunchContext<'_> {
+    /// Starts the threads.
+    pub(super) fn start_threads(
+        &self,
+        shared: &Shared<'_>,
+        mut components: Components,
+        features: Features<'_>,
+        tracer: Option<Tracer>,
+        descriptors: Arc<FdBudget>,
+    ) -> Result<Threads, LaunchError> {
+        let applier = &components.restored.applier;
+        let readers = (applier.reader(), applier.leases());
+        let publisher = Publisher::new(shared, applier);
+        let peers = self.start_peers(shared, &components, &features)?;
+        let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
+        let monitor = features.start(shared, &components, &peers)?;
+        components.write_forced_cluster()?;
+        let (threads, to_watch) = components.start_stages(shared, publisher, peers, monitor)?;
+        let access_log = threads.reporters.access_log_queue();
+        match threads::client_io::start(shared, to_watch, forwarder, readers, tracer, access_log) {
             Ok(client_io) => Ok(Threads { client_io, ..threads }),
             Err(error) => {
                 threads.stop();
@@ -233,11 +214,16 @@ impl LaunchContext<'_> {
     fn start_peers(
         &self,
         shared: &Shared<'_>,
-        applier: &Applier,
-        known_peers: &[(u64, Vec<String>)],
-        reporters: &Reporters,
-        identity: PeerIdentity,
+        Components { restored, reporters, .. }: &Components,
+        features: &Features<'_>,
     ) -> Result<Peers, LaunchError> {
+        let Restored { applier, peers: known_peers, origin, .. } = restored;
+        let identity = PeerIdentity {
+            version_pin: self.version_pin,
+            standby: features.standby.as_ref().map(|tasks| Arc::clone(&tasks.context)),
+            failover_detector: Arc::clone(&features.failover_detector),
+            origin: *origin,
+        };
         // The fsyncs of a received snapshot must not count as WAL fsyncs.
         let snap_dir = self.config.files().snap_dir();
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);

@@ -1,7 +1,6 @@
 //! The client ports: their addresses, their protocols, and when they start serving.
 
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 
 use daemon::log::List;
@@ -13,6 +12,7 @@ use super::listener::{Listener, Stopper, accept_loop};
 use crate::config::security::Security;
 use crate::shared::Shared;
 use crate::shared::notices::Notices;
+use crate::shared::readiness::Readiness;
 use crate::shared::spawn::start_thread;
 use crate::{Config, LaunchError, Url};
 
@@ -64,7 +64,7 @@ impl ClientPorts {
         self.clients.iter().chain(&self.metrics).map(|(listener, _)| listener.address()).collect()
     }
 
-    /// Starts the acceptor for clients, which serves once `became_ready` says so, and the acceptor
+    /// Starts the acceptor for clients, which serves once the member is ready, and the acceptor
     /// for metrics if it has ports.
     pub(crate) fn start(
         self,
@@ -72,7 +72,6 @@ impl ClientPorts {
         security: &Security,
         limits: &ConnectionLimits,
         stopper: &Stopper,
-        became_ready: Receiver<bool>,
     ) -> Result<Vec<JoinHandle<()>>, LaunchError> {
         let acceptor = |listeners, limit: &ConnectionLimit, tls: &Option<tls::Acceptor>| Acceptor {
             listeners,
@@ -84,11 +83,12 @@ impl ClientPorts {
         let has_metrics = !self.metrics.is_empty();
         let clients = acceptor(self.clients, &limits.clients, &security.clients);
         let metrics = acceptor(self.metrics, &limits.metrics, &security.metrics);
+        let readiness = Arc::clone(&shared.readiness);
         let notices = shared.notices.clone();
         let ports =
             clients.listeners.iter().map(|(listener, protocols)| (listener.address(), *protocols));
         let ports: Vec<_> = ports.collect();
-        let announce = move || announce_ready(&became_ready, &notices, &ports);
+        let announce = move || announce_ready(&readiness, &notices, &ports);
         let mut threads = if shared.extra_settings.standby() {
             // A failover must reach a standby that cannot become ready. The RPC layer rejects other
             // requests until then.
@@ -115,12 +115,8 @@ impl ClientPorts {
 }
 
 /// Waits until the member is ready, and reports that. Returns false if it stops before.
-fn announce_ready(
-    became_ready: &Receiver<bool>,
-    notices: &Notices,
-    ports: &[(String, Protocols)],
-) -> bool {
-    if became_ready.recv() != Ok(true) {
+fn announce_ready(readiness: &Readiness, notices: &Notices, ports: &[(String, Protocols)]) -> bool {
+    if !readiness.wait() {
         return false;
     }
     // A supervisor may react to these lines with a signal, and the application must then stop the

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, Sender, TryRecvError};
 use std::time::Duration;
 
 use rpc::StandbyCall;
@@ -12,22 +11,15 @@ use tokio::time::sleep;
 
 use super::{StandbyContext, calls};
 use crate::peers::requests::PeerRequests;
+use crate::shared::readiness::{Condition, Readiness};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What startup waits for, and where its completion is reported.
-pub(crate) struct Startup {
-    /// The commit index stored in the WAL.
-    pub(crate) commit_index: u64,
-    /// Receives the notification that the cluster knows the member, and that self-healing lets it
-    /// serve.
-    pub(crate) published: Receiver<bool>,
-    pub(crate) ready: Sender<bool>,
-}
-
 /// Enables `/standby` once the member has all its data, and admits clients once it has started.
+/// `commit_index` is the one in the WAL.
 pub(super) async fn run(
-    Startup { commit_index, published, ready }: Startup,
+    commit_index: u64,
+    readiness: Arc<Readiness>,
     context: Arc<StandbyContext>,
     requests: Arc<PeerRequests>,
     mut call_queue: mpsc::Receiver<StandbyCall>,
@@ -44,19 +36,10 @@ pub(super) async fn run(
         sleep(POLL_INTERVAL).await;
     }
     tokio::spawn(calls::serve(Arc::clone(&context), Arc::clone(&requests), call_queue));
-    loop {
-        let has_checked_for_failover = context.failover_detector.lock().has_looked();
-        if has_checked_for_failover {
-            match published.try_recv() {
-                Ok(true) => break,
-                // The member is stopping.
-                Ok(false) | Err(TryRecvError::Disconnected) => return,
-                Err(TryRecvError::Empty) => {}
-            }
-        }
+    while !(readiness.is_next(Condition::Standby) && context.failover_detector.lock().has_looked())
+    {
         sleep(POLL_INTERVAL).await;
     }
     context.standby.set_started();
-    // The receiver is gone if startup was aborted.
-    let _ = ready.send(true);
+    readiness.meet(Condition::Standby);
 }

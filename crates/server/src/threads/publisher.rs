@@ -9,7 +9,6 @@ mod users;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use apply::{Applier, Output, SpaceEvent, Stats};
@@ -24,6 +23,7 @@ use self::member_series::MemberSeries;
 use self::space::SpaceMeter;
 use crate::ETCD_VERSION;
 use crate::shared::Shared;
+use crate::shared::readiness::{Condition, Readiness};
 
 const NOSPACE: i32 = api::etcdserverpb::AlarmType::Nospace as i32;
 
@@ -31,8 +31,8 @@ const NOSPACE: i32 = api::etcdserverpb::AlarmType::Nospace as i32;
 pub(crate) struct Publisher {
     pub(crate) state: Arc<State>,
     pub(crate) metrics: Arc<Metrics>,
-    /// Notified once, when the member is ready.
-    ready: Option<Sender<bool>>,
+    /// Set while [`Condition::Publication`] is awaited.
+    readiness: Option<Arc<Readiness>>,
     /// The client URLs that the cluster must know before the member counts as ready.
     client_urls: Vec<String>,
     is_standby: bool,
@@ -49,13 +49,14 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    pub(crate) fn new(shared: &Shared<'_>, ready: Sender<bool>) -> Self {
+    /// Publishes the state with which the member starts.
+    pub(crate) fn new(shared: &Shared<'_>, applier: &Applier) -> Self {
         let publish_timeout = shared.config.request_timeout();
         let client_urls = shared.config.advertise_client_urls.iter();
-        Self {
+        let mut publisher = Self {
             state: Arc::clone(&shared.state),
             metrics: Arc::clone(&shared.metrics),
-            ready: Some(ready),
+            readiness: Some(Arc::clone(&shared.readiness)),
             client_urls: client_urls.map(ToString::to_string).collect(),
             is_standby: shared.extra_settings.standby(),
             publish_timeout,
@@ -66,7 +67,14 @@ impl Publisher {
             defrag_state: shared.defrag_state.clone(),
             last_stats: Stats::default(),
             last_timed_stats: Stats::default(),
+        };
+        publisher.publish_all(applier);
+        if publisher.is_standby {
+            // A standby may never have a leader, so the attributes published by an earlier run make
+            // it ready.
+            publisher.report_ready(applier);
         }
+        publisher
     }
 
     /// Publishes everything: for the first time, or because all of it was replaced.
@@ -205,12 +213,12 @@ impl Publisher {
 
     /// When a tick must log that startup still waits for the member's publication.
     pub(crate) fn next_warning(&self, applier: &Applier) -> Option<Duration> {
-        let is_waiting = self.ready.is_some() && !applier.has_published();
+        let is_waiting = self.readiness.is_some() && !applier.has_published();
         if is_waiting { Some(self.warn_at) } else { None }
     }
 
-    /// Reports, once, that the member is ready: this process's publication is applied, and the
-    /// cluster has a version.
+    /// Meets [`Condition::Publication`] once this process's publication is applied, and the cluster
+    /// has a version.
     pub(crate) fn report_ready(&mut self, applier: &Applier) {
         let cluster = applier.cluster();
         let member = cluster.member(cluster.local_id()).filter(|member| member.is_started());
@@ -225,7 +233,7 @@ impl Publisher {
         };
         if is_started
             && cluster.version().is_some()
-            && let Some(ready) = self.ready.take()
+            && let Some(readiness) = self.readiness.take()
         {
             let attributes =
                 cluster.member(cluster.local_id()).map_or_else(String::new, |member| {
@@ -248,8 +256,7 @@ impl Publisher {
                     "standby: --advertise-client-urls has changed; the cluster lists the former URLs until this member reaches a quorum"
                 );
             }
-            // The receiver is gone if startup was aborted.
-            let _ = ready.send(true);
+            readiness.meet(Condition::Publication);
         }
     }
 
