@@ -23,7 +23,7 @@ use crate::journal::{Journal, Stage};
 use crate::peer_report::{LocalState, PeerResponses, Relation};
 use crate::{
     Blocker, HashCheck, HashCheckResult, HealFiles, History, LastHashCheck, LearnerLimit, Loss,
-    Repairs, Status,
+    Status,
 };
 
 /// The minimum delay before an inconclusive hash check, or a promotion, is retried.
@@ -250,15 +250,11 @@ impl<D: Disk> Monitor<D> {
     pub fn status(&self) -> Status {
         Status {
             alarm: self.alarm(&MemberWords::default()),
+            repairs: self.journal.meta.repairs,
             replacements: self.journal.meta.replacements,
             last_replacement: self.journal.meta.last_replacement.clone(),
             ..self.status.clone()
         }
-    }
-
-    /// The repairs that this data directory has seen.
-    pub fn repairs(&self) -> Repairs {
-        self.journal.meta.repairs
     }
 
     /// Counts pages that were repaired.

@@ -18,6 +18,8 @@ pub struct Status {
     pub audits: BTreeMap<HashCheckResult, u64>,
     /// What is wrong and what the operator should do, if the member cannot recover by itself.
     pub alarm: Option<String>,
+    /// The repairs that this data directory has seen.
+    pub repairs: Repairs,
     /// The number of replacements that this data directory has seen.
     pub replacements: u64,
     /// The last of them.
@@ -37,7 +39,6 @@ pub struct LastHashCheck {
 
 /// The repairs that a data directory has seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Repairs {
     /// The pages that were repaired.
     pub pages: u64,

@@ -5,13 +5,13 @@
 //! check covers all lists together.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use cluster::lineage::succeeds;
 use cluster::{Contact, is_majority};
 use known_bugs::known_bug;
 
-use crate::{FailoverRejection, MemberEntry, Report, Shortage};
+use crate::{FailoverRejection, MemberEntry, Report};
 
 /// What the command has found. It gathers a new one before each step.
 #[derive(Clone, Debug, Default)]
@@ -22,8 +22,6 @@ pub struct ClusterStatus {
     pub gaps: usize,
     /// The responses at [`ClusterStatus::urls_to_ask`].
     pub probes: Vec<ProbeResponse>,
-    /// The space that the given members lack, by their IDs.
-    pub shortages: BTreeMap<u64, Shortage>,
 }
 
 /// A response that the command received directly from a client URL.
@@ -52,7 +50,7 @@ impl ClusterStatus {
         let plans = self.reports.iter().filter_map(Report::founding);
         let members = listed.chain(plans.flat_map(|plan| &plan.left_behind));
         let mut urls: BTreeSet<&String> = members.flat_map(|member| &member.client_urls).collect();
-        let reporting = self.reports.iter().filter_map(|report| report.seat(report.id));
+        let reporting = self.reports.iter().filter_map(|report| report.member(report.id));
         for url in reporting.flat_map(|member| &member.client_urls) {
             urls.remove(url);
         }

@@ -49,6 +49,10 @@ impl Concern {
     }
 }
 
+fn space_problem(report: &Report) -> Option<Concern> {
+    report.shortage.map(|shortage| Concern::NoSpace(report.name(), shortage))
+}
+
 impl ClusterStatus {
     /// The most severe problem of each member, without duplicates.
     #[must_use]
@@ -66,16 +70,7 @@ impl ClusterStatus {
     /// # Errors
     /// If one of them has a [`Shortage`].
     pub fn check_space(&self) -> Result<(), Concern> {
-        match self.reports.iter().find_map(|report| self.space_problem(report)) {
-            Some(problem) => Err(problem),
-            None => Ok(()),
-        }
-    }
-
-    fn space_problem(&self, member_report: &Report) -> Option<Concern> {
-        self.shortages
-            .get(&member_report.id)
-            .map(|shortage| Concern::NoSpace(member_report.name(), *shortage))
+        self.reports.iter().find_map(space_problem).map_or(Ok(()), Err)
     }
 
     fn failover_problem(&self, member_report: &Report) -> Option<Concern> {
@@ -118,12 +113,10 @@ impl ClusterStatus {
             )));
         }
         // A full disk explains why the member is not current, but an exhausted quota does not.
-        if !member_report.has_quorum
-            && self.shortages.get(&member_report.id) != Some(&Shortage::Disk)
-        {
+        if !member_report.has_quorum && member_report.shortage != Some(Shortage::Disk) {
             return Some(Concern::NotCurrent(member_report.name()));
         }
-        self.space_problem(member_report)
+        space_problem(member_report)
             .or_else(|| self.member_list_problem(member_report))
             .or_else(|| self.switchover_problem(member_report))
     }
@@ -137,7 +130,9 @@ impl ClusterStatus {
         // A member that waits for its data has no list yet.
         let is_relevant = |listing: &&Listing| {
             !listing.members.is_empty()
-                && member_report.seat(listing.id).is_some_and(|member| self.is_other_voter(member))
+                && member_report
+                    .member(listing.id)
+                    .is_some_and(|member| self.is_other_voter(member))
         };
         let mut others =
             member_report.listings.iter().filter(is_relevant).cloned().chain(reporting);
@@ -150,8 +145,8 @@ impl ClusterStatus {
     }
 
     /// From the first promotion of a switchover to its last step, the given members share the votes
-    /// with others. A switchover of an earlier release is not announced, so any voter that is not
-    /// given counts, unless it may be at an endpoint that has not responded.
+    /// with others. A promotion by hand is not announced, so any voter that is not given counts,
+    /// unless it may be at an endpoint that has not responded.
     fn switchover_problem(&self, member_report: &Report) -> Option<Concern> {
         let mut others = member_report.members.iter().filter(|member| self.is_other_voter(member));
         let is_leaving = |member: &&MemberEntry| {
@@ -165,7 +160,7 @@ impl ClusterStatus {
             None => return None,
         };
         let is_voter =
-            member_report.seat(member_report.id).is_some_and(|member| !member.is_learner);
+            member_report.member(member_report.id).is_some_and(|member| !member.is_learner);
         if is_voter { Some(Concern::UnfinishedMove(other.to_string())) } else { None }
     }
 

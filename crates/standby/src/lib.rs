@@ -15,6 +15,7 @@ mod files;
 mod filter;
 mod lag;
 pub mod lost;
+mod member_list;
 mod rejection;
 mod report;
 mod shortage;
@@ -29,6 +30,7 @@ pub use detector::{DetectorLimits, FailoverDetector, MembersRequest, MembersResp
 pub use files::{Error, StandbyFiles};
 pub use filter::{Denial, FilterDecision, RequestFilter, Requirement};
 pub use lag::Lag;
+pub use member_list::{Listing, MemberEntry};
 pub use rejection::FailoverRejection;
-pub use report::{KnownSuccessor, Listing, MemberEntry, Report, ReportPage};
+pub use report::{KnownSuccessor, Report};
 pub use shortage::Shortage;

@@ -134,9 +134,7 @@ impl Switchover {
             staying: self.staying.clone(),
             leaving: self.leaving.clone(),
         };
-        let lacks_announcement = |report: &&Report| {
-            report.announcement.as_ref().is_some_and(|stored| !stored.covers(&announcement))
-        };
+        let lacks_announcement = |report: &&Report| !report.announcement.covers(&announcement);
         let ids: Vec<u64> =
             status.reports.iter().filter(lacks_announcement).map(|report| report.id).collect();
         if known_bug!("promoted-standby-miscounted") {

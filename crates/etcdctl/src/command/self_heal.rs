@@ -41,8 +41,6 @@ struct Report {
     last_hash_check: Option<HashCheck>,
     #[serde(rename = "audits")]
     hash_check_counts: BTreeMap<String, u64>,
-    /// Earlier releases repair nothing.
-    #[serde(default)]
     repairs: Repairs,
     replacements: u64,
     last_replacement: Option<Replacement>,
@@ -50,7 +48,6 @@ struct Report {
 
 /// A comparison of the members' KV hashes. The output calls it an audit.
 #[derive(Debug, Deserialize, Serialize)]
-#[serde(expecting = "struct Audit")]
 struct HashCheck {
     time: String,
     revision: i64,
@@ -58,7 +55,7 @@ struct HashCheck {
     result: String,
 }
 
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Debug, Deserialize, Serialize)]
 struct Repairs {
     pages: u64,
     databases: u64,

@@ -9,7 +9,7 @@ const TIME: &str = "2020-12-31T11:35:00Z";
 fn without_hash_check(mode: &str) -> Value {
     json!({
         "member_id": "b2", "mode": mode, "alarm": null, "last_audit": null, "audits": {"confirmed": 0},
-        "replacements": 0, "last_replacement": null,
+        "replacements": 0, "last_replacement": null, "repairs": {"pages": 0, "databases": 0},
     })
 }
 
@@ -17,6 +17,7 @@ fn replaced(reason: &str, alarm: Option<&str>) -> Value {
     json!({
         "member_id": "b2", "mode": "on", "alarm": alarm, "audits": {"confirmed": 3}, "replacements": 1,
         "last_audit": {"time": TIME, "revision": 42, "verdict": "confirmed"},
+        "repairs": {"pages": 0, "databases": 0},
         "last_replacement": {"old_id": "a1", "new_id": "b2", "reason": reason, "verified_at": TIME},
     })
 }
@@ -40,8 +41,6 @@ fn each_format_shows_the_last_hash_check_and_the_replacements() {
     assert_eq!(cells, ["", a, "b2", "on", TIME, "42", "confirmed", "1", "a1", "false", ""]);
 
     body["endpoint"] = json!(a);
-    // An earlier release reports no repairs.
-    body["repairs"] = json!({ "pages": 0, "databases": 0 });
     let json = at(&[a], "endpoint self-heal -w json").stdout;
     assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), json!([body]));
 

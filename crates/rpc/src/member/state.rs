@@ -86,7 +86,6 @@ pub struct State {
     /// The total time spent applying entries, in nanoseconds.
     pub(crate) apply_nanos: AtomicU64,
     self_heal: RwLock<Option<heal::Status>>,
-    repairs: RwLock<heal::Repairs>,
     /// What the clients of each reactor use.
     pub(crate) shared_load: Arc<SharedLoad>,
     /// The memory of the credentials of open calls.
@@ -131,7 +130,6 @@ impl State {
             unwritten_bytes: AtomicUsize::new(0),
             apply_nanos: AtomicU64::new(0),
             self_heal: RwLock::default(),
-            repairs: RwLock::default(),
             shared_load: Arc::default(),
             credentials_memory: Pool::default(),
             proposals_memory: Pool::default(),
@@ -192,17 +190,6 @@ impl State {
     /// Publishes the state of self-healing.
     pub fn set_self_heal(&self, status: heal::Status) {
         *self.self_heal.write() = Some(status);
-    }
-
-    /// The repairs that self-healing has made in the member's data directory.
-    #[must_use]
-    pub fn repairs(&self) -> heal::Repairs {
-        *self.repairs.read()
-    }
-
-    /// Replaces what [`State::repairs`] returns.
-    pub fn set_repairs(&self, repairs: heal::Repairs) {
-        *self.repairs.write() = repairs;
     }
 
     /// Publishes how many bytes of applied values are not in the database's file yet. Returns the

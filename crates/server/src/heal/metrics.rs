@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use heal::{HashCheckResult, Repairs, Status};
+use heal::{HashCheckResult, Status};
 use metrics::Metrics;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -16,7 +16,7 @@ use rpc::State;
 /// If it is called twice.
 // DIFF(etcd): etcd has no such metrics.
 pub(super) fn register(metrics: &Metrics, state: &Arc<State>) {
-    let prototypes = collectors(&Status::default(), Repairs::default());
+    let prototypes = collectors(&Status::default());
     let descriptions = prototypes.iter().flat_map(|collector| collector.desc()).cloned().collect();
     metrics.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
 }
@@ -33,16 +33,13 @@ impl Collector for SelfHealCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let collectors = self
-            .state
-            .self_heal()
-            .map(|status| collectors(&status, self.state.repairs()))
-            .unwrap_or_default();
+        let collectors =
+            self.state.self_heal().map(|status| collectors(&status)).unwrap_or_default();
         collectors.iter().flat_map(|collector| collector.collect()).collect()
     }
 }
 
-fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
+fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
     let last_check = status.last_audit;
     let verified_at =
         status.last_replacement.as_ref().and_then(|replacement| replacement.verified_at);
@@ -65,8 +62,8 @@ fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
     let help = "The total number of pages and databases that were repaired in this data directory.";
     let repairs_total =
         IntCounterVec::new(options("repairs_total", help), &["kind"]).expect(STATIC_DESCRIPTION);
-    repairs_total.with_label_values(&["page"]).inc_by(repairs.pages);
-    repairs_total.with_label_values(&["database"]).inc_by(repairs.databases);
+    repairs_total.with_label_values(&["page"]).inc_by(status.repairs.pages);
+    repairs_total.with_label_values(&["database"]).inc_by(status.repairs.databases);
     vec![
         Box::new(repairs_total),
         Box::new(checks_total),

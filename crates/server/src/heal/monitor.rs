@@ -82,7 +82,6 @@ pub(crate) fn start(
     let monitor = Monitor::new(files.clone(), options, start_mode);
     let monitor = monitor.map_err(|err| super::disk_error(&files, err))?;
     shared.state.set_self_heal(monitor.status());
-    shared.state.set_repairs(monitor.repairs());
     super::metrics::register(&shared.metrics, &shared.state);
     let (queue, inputs) = mpsc::channel();
     let mut thread = MonitorThread {
@@ -275,7 +274,6 @@ impl MonitorThread {
             error!(alarm, "self-heal: this member needs an operator");
         }
         state.set_self_heal(new_status);
-        state.set_repairs(self.monitor.repairs());
     }
 
     fn log_journal_state(&mut self) {

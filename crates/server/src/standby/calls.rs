@@ -97,6 +97,7 @@ async fn report(
         alarm.member_id == state.member_id && alarm.alarm == i32::from(AlarmType::Corrupt)
     };
     let lag = *context.standby.lag();
+    let shortage = *context.standby.shortage();
     let now = context.standby.now();
     let applied = state.applied.load(Ordering::Relaxed);
     let reader = requests.reader();
@@ -117,7 +118,8 @@ async fn report(
         listings: member_lists.into_iter().flatten().collect(),
         successor: failover_detector.known_successor(),
         disk_fault,
-        announcement: Some(failover_detector.announcement().clone()),
+        announcement: failover_detector.announcement().clone(),
+        shortage,
     }
 }
 

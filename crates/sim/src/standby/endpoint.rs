@@ -105,7 +105,7 @@ impl World {
             has_alarm: !process.applier.alarms().is_empty(),
             takeover: host.standby.takeover.clone(),
             successor: failover.detector.known_successor(),
-            announcement: Some(failover.detector.announcement().clone()),
+            announcement: failover.detector.announcement().clone(),
             disk_fault: space_check.err().map(|err| err.to_string()),
             ..*report
         })

@@ -282,8 +282,9 @@ impl Failover {
         let in_new_cluster =
             status.reports.iter().filter(|report| report.cluster_id == self.plan.cluster_id);
         let mut members = status.absent(&self.plan.left_behind);
-        members
-            .retain(|member| in_new_cluster.clone().all(|report| report.seat(member.id).is_none()));
+        members.retain(|member| {
+            in_new_cluster.clone().all(|report| report.member(member.id).is_none())
+        });
         members
     }
 

@@ -77,15 +77,10 @@ fn plan_for(reports: impl IntoIterator<Item = Report>) -> Plan {
 }
 
 #[test]
-fn the_reports_and_plans_of_earlier_releases_can_be_read() {
-    let plan = plan_for([2, 3].map(report));
-    let mut json =
-        serde_json::to_value(Report { takeover: Some(plan), ..report(2) }).expect("JSON");
-    let fields = json.as_object_mut().expect("a report");
-    fields.retain(|name, _| name != "listings" && name != "successor");
-    json["takeover"].as_object_mut().expect("a plan").remove("left_behind");
-    let report: Report = serde_json::from_value(json).expect("a report");
-    assert!(report.takeover.expect("a plan").is_valid());
+fn a_stored_plan_needs_no_list_of_those_left_behind() {
+    let mut json = serde_json::to_value(plan_for([2, 3].map(report))).expect("JSON");
+    json.as_object_mut().expect("a plan").remove("left_behind");
+    assert!(serde_json::from_value::<Plan>(json).expect("a plan").is_valid());
 }
 
 #[test]

@@ -2,11 +2,16 @@
 //! standbys are 2 and 3.
 
 use standby::switchover::{Step, Switchover, View};
-use standby::{Announcement, Concern, ReportPage, Shortage};
+use standby::{Announcement, Concern, Shortage};
 
 use crate::*;
 
-/// A working cluster with these members, as the standbys and the command see it.
+fn announcement() -> Announcement {
+    Announcement { cluster_id: CLUSTER, staying: vec![entry(2), entry(3)], leaving: vec![entry(1)] }
+}
+
+/// A working cluster with these members, as the standbys and the command see it after the
+/// announcement.
 fn working(members: &[MemberEntry], leader: u64) -> (ClusterStatus, View) {
     let listing = |entry: &MemberEntry| Listing {
         id: entry.id,
@@ -16,6 +21,7 @@ fn working(members: &[MemberEntry], leader: u64) -> (ClusterStatus, View) {
     let current: Vec<Listing> = members.iter().map(listing).collect();
     let reports = [2, 3].map(|id| Report {
         has_quorum: true,
+        announcement: announcement(),
         members: members.to_vec(),
         listings: current.clone(),
         ..report(id)
@@ -40,7 +46,7 @@ fn the_status_fails_from_the_first_step_of_a_switchover_to_its_last_whatever_the
             has_no_problems.push(status.concerns().is_empty());
             let mut plan = Switchover::new(&status, &[], true).expect("a move");
             match plan.next_step(&status, &view).expect("a step") {
-                Some(Step::Announce(..)) => panic!("these members take no announcements"),
+                Some(Step::Announce(..)) => panic!("the members have the announcement"),
                 Some(Step::Promote(entry)) => members[entry.id as usize - 1].is_learner = false,
                 Some(Step::Lead(entry)) => leader = entry.id,
                 Some(Step::Remove(entry)) => members.retain(|member| member.id != entry.id),
@@ -103,26 +109,21 @@ fn any_sign_of_another_cluster_stops_a_switchover_at_each_step_and_fails_the_sta
 #[test]
 fn a_switchover_promotes_no_standby_until_all_have_its_announcement() {
     let (mut status, view) = working(&members(Contact::Ordinary), 1);
-    status
-        .reports
-        .iter_mut()
-        .for_each(|report| report.announcement = Some(Announcement::default()));
+    status.reports.iter_mut().for_each(|report| report.announcement = Announcement::default());
     let mut plan = Switchover::new(&status, &[], true).expect("a move");
     for (index, expected) in [vec![2, 3], vec![3]].into_iter().enumerate() {
         let Ok(Some(Step::Announce(announcement, ids))) = plan.next_step(&status, &view) else {
             panic!("the move is not announced");
         };
         assert_eq!(ids, expected);
-        status.reports[index].announcement = Some(announcement);
+        status.reports[index].announcement = announcement;
     }
     assert!(matches!(plan.next_step(&status, &view), Ok(Some(Step::Promote(_)))));
 }
 
 /// The report of the member 2, after a switchover has promoted it and the member 3, which is down.
 fn promoted(has_quorum: bool) -> ClusterStatus {
-    let staying = vec![entry(2), entry(3)];
-    let announcement = Some(Announcement { cluster_id: CLUSTER, staying, leaving: vec![entry(1)] });
-    let mut status = status([Report { announcement, has_quorum, ..report(2) }]);
+    let mut status = status([Report { announcement: announcement(), has_quorum, ..report(2) }]);
     change_member(&mut status, 2, |entry| entry.is_learner = false);
     change_member(&mut status, 3, |entry| {
         (entry.is_learner, entry.contact) = (false, Contact::Silent)
@@ -152,21 +153,10 @@ fn the_status_does_not_take_a_given_member_that_is_down_for_one_of_the_other_sit
 fn a_standby_without_space_fails_the_status_and_stops_a_switchover() {
     for shortage in Shortage::ALL {
         let (mut status, _) = working(&members(Contact::Ordinary), 1);
-        status.shortages.insert(status.reports[0].id, shortage);
+        status.reports[0].shortage = Some(shortage);
         status.reports[0].has_quorum = shortage == Shortage::Quota;
         let concern = Concern::NoSpace(status.reports[0].name(), shortage);
         assert_eq!(status.check_space(), Err(concern.clone()));
         assert_eq!(status.concerns(), [concern]);
     }
-}
-
-#[test]
-fn the_endpoint_response_is_compatible_with_the_report_of_earlier_releases() {
-    let report = working(&members(Contact::Standby(CLUSTER)), 1).0.reports.remove(0);
-    let old = serde_json::to_string(&report).expect("JSON");
-    let page: ReportPage = serde_json::from_str(&old).expect("a page");
-    assert_eq!(page, ReportPage { report: report.clone(), shortage: None });
-    let new = serde_json::to_string(&ReportPage { shortage: Some(Shortage::Disk), ..page })
-        .expect("JSON");
-    assert_eq!(serde_json::from_str::<Report>(&new).expect("a report"), report);
 }

@@ -121,12 +121,12 @@ fn submit_plan(
     match site.submit_plan(endpoint, plan) {
         Ok(Ok(())) => {
             let action = if id == plan.source { "founds the new cluster" } else { "follows" };
-            tracker.on_step(&format!("{} {action}", body.report.name()));
+            tracker.on_step(&format!("{} {action}", body.name()));
             Ok(())
         }
         Ok(Err(rejection)) if failover.ends_with(id, &rejection) => Err(failure(rejection)),
         Ok(Err(rejection)) => {
-            tracker.wait(&format!("{} does not follow: {rejection}", body.report.name()))
+            tracker.wait(&format!("{} does not follow: {rejection}", body.name()))
         }
         Err(reason) => tracker.wait(&format!("{endpoint}: {reason}")),
     }
@@ -172,7 +172,7 @@ fn print_summary(
         ));
     }
     outcome.losses.iter().for_each(|loss| print_line(&loss.to_string()));
-    if site_responses.responses.iter().any(|response| response.body.report.has_alarm) {
+    if site_responses.responses.iter().any(|response| response.body.has_alarm) {
         advise(
             "An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.",
         );

@@ -9,7 +9,7 @@ use futures_util::future::{join, join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use standby::takeover::Plan;
-use standby::{Announcement, ClusterStatus, FailoverRejection, ProbeResponse, ReportPage};
+use standby::{Announcement, ClusterStatus, FailoverRejection, ProbeResponse, Report};
 
 use super::{add_sentence, print_line};
 use crate::access::{Credentials, SecurityConfig};
@@ -46,7 +46,7 @@ pub(super) struct EndpointFailure {
 /// The endpoints' responses.
 #[derive(Default)]
 pub(super) struct SiteResponses {
-    pub(super) responses: Vec<MemberResponse<ReportPage>>,
+    pub(super) responses: Vec<MemberResponse<Report>>,
     /// The endpoints that did not respond, each with the reason.
     pub(super) failures: Vec<EndpointFailure>,
     /// The responses of the other members that the standbys list.
@@ -101,23 +101,19 @@ impl<'a> Site<'a> {
     }
 
     /// The response of each endpoint, with the time of its arrival.
-    async fn reports(&self) -> Vec<Result<(ReportPage, Instant), String>> {
+    async fn reports(&self) -> Vec<Result<(Report, Instant), String>> {
         let query =
             async |endpoint: &String| Ok((self.post(endpoint, json!({})).await?, Instant::now()));
         join_all(self.session.endpoints().iter().map(query)).await
     }
 
     /// The ages in the result are relative to the current time.
-    fn collect_responses(
-        &self,
-        reports: Vec<Result<(ReportPage, Instant), String>>,
-    ) -> SiteResponses {
+    fn collect_responses(&self, reports: Vec<Result<(Report, Instant), String>>) -> SiteResponses {
         let mut site_responses = SiteResponses::default();
         for (endpoint, result) in self.session.endpoints().iter().cloned().zip(reports) {
             match result {
                 Ok((mut body, arrival)) => {
-                    body.report.age =
-                        body.report.age.map(|age| age.saturating_add(arrival.elapsed()));
+                    body.age = body.age.map(|age| age.saturating_add(arrival.elapsed()));
                     site_responses.responses.push(MemberResponse { endpoint, body });
                 }
                 Err(reason) => site_responses.failures.push(EndpointFailure { endpoint, reason }),
@@ -195,14 +191,12 @@ impl<'a> Site<'a> {
 
 impl SiteResponses {
     pub(super) fn site_state(&self) -> ClusterStatus {
-        let reports = self.responses.iter().map(|response| response.body.report.clone()).collect();
-        let bodies = self.responses.iter().map(|response| &response.body);
-        let shortages = bodies.filter_map(|body| Some((body.report.id, body.shortage?))).collect();
-        ClusterStatus { reports, gaps: self.failures.len(), probes: self.probes.clone(), shortages }
+        let reports = self.responses.iter().map(|response| response.body.clone()).collect();
+        ClusterStatus { reports, gaps: self.failures.len(), probes: self.probes.clone() }
     }
 
-    pub(super) fn response_of(&self, id: u64) -> Option<&MemberResponse<ReportPage>> {
-        self.responses.iter().find(|response| response.body.report.id == id)
+    pub(super) fn response_of(&self, id: u64) -> Option<&MemberResponse<Report>> {
+        self.responses.iter().find(|response| response.body.id == id)
     }
 
     /// Prints the endpoints that clients should use after this final round.

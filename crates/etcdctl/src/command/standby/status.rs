@@ -3,7 +3,7 @@
 use std::thread;
 
 use cobra::Command;
-use standby::{Concern, Report, ReportPage, Shortage};
+use standby::{Concern, Report, Shortage};
 
 use super::site::Site;
 use super::{
@@ -36,7 +36,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         print(&site_responses.responses, &HEADER, &rows, session.printer.format).as_bytes(),
     );
     let failover_plan =
-        site_responses.responses.iter().find_map(|response| response.body.report.founding());
+        site_responses.responses.iter().find_map(|response| response.body.founding());
     if let Some(plan) = failover_plan
         && session.is_simple()
     {
@@ -58,15 +58,14 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     }
 }
 
-pub(super) fn row(MemberResponse { endpoint, body }: &MemberResponse<ReportPage>) -> Row<'_> {
-    let report = &body.report;
-    let is_learner = report.seat(report.id).is_none_or(|member| member.is_learner);
+pub(super) fn row(MemberResponse { endpoint, body: report }: &MemberResponse<Report>) -> Row<'_> {
+    let is_learner = report.member(report.id).is_none_or(|member| member.is_learner);
     let role = if is_learner { "standby" } else { "voter" };
     let state = match report {
         Report { is_damaged: true, .. } => format!("damaged {role}"),
         Report { successor: Some(_), .. } => format!("{role} of the old cluster"),
-        _ if body.shortage == Some(Shortage::Disk) => format!("{role} with a full disk"),
-        Report { has_quorum: true, .. } if body.shortage == Some(Shortage::Quota) => {
+        Report { shortage: Some(Shortage::Disk), .. } => format!("{role} with a full disk"),
+        Report { has_quorum: true, shortage: Some(Shortage::Quota), .. } => {
             format!("{role} over its quota")
         }
         Report { has_quorum: true, .. } => role.to_owned(),

@@ -206,7 +206,7 @@ async fn execute_step(
             {
                 let announce_result = site.announce(endpoint, announcement).await;
                 announce_result.map_err(|reason| {
-                    format!("{} has not noted the move: {reason}", body.report.name())
+                    format!("{} has not noted the move: {reason}", body.name())
                 })?;
             }
             (format!("Announced the move to {}", names(&announcement.staying)), Ok(()))

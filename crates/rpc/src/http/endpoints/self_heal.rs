@@ -75,7 +75,7 @@ fn report(state: &State) -> Report {
             revision: hash_check.revision,
             verdict: hash_check.verdict.name(),
         }),
-        repairs: state.repairs(),
+        repairs: status.repairs,
         replacements: status.replacements,
         last_replacement: status.last_replacement.map(|replacement| ReplacementReport {
             old_id: hex(replacement.old_id),

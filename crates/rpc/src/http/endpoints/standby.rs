@@ -10,8 +10,8 @@ use auth::Identity;
 use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, StatusCode};
 use serde::Deserialize;
+use standby::Announcement;
 use standby::takeover::Plan;
-use standby::{Announcement, ReportPage};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
@@ -79,10 +79,7 @@ pub(super) async fn handle(
         (Some(StandbyRequest { announcement: Some(announcement), .. }), Ok(())) => to_response(
             send_to_standby_task(standby, |reply| StandbyCall::Announce(announcement, reply)).await,
         ),
-        (Some(_), Ok(())) => {
-            let report = send_to_standby_task(standby, StandbyCall::Report).await;
-            to_response(report.map(|report| ReportPage { report, shortage: *standby.shortage() }))
-        }
+        (Some(_), Ok(())) => to_response(send_to_standby_task(standby, StandbyCall::Report).await),
         (None, Ok(())) => error(
             StatusCode::BAD_REQUEST,
             "the request is not valid; use `etcdctl standby` of this member's release",
