@@ -262,22 +262,16 @@ impl HashCheck {
         groups.into_values().max_by_key(Vec::len).unwrap_or_default()
     }
 
-    /// The voter that should lead in the place of this corrupted one: a source, or else the healthy
-    /// voter with its revision that is most up to date. Without a quorum there are no sources.
-    pub(crate) fn next_leader(
-        &self,
-        local_state: &LocalState<'_>,
-        cluster: &Cluster,
-    ) -> Option<u64> {
+    /// The voters that could lead in the place of this corrupted one: the sources, or else the
+    /// healthy voters with its revision. Without a quorum there are no sources.
+    pub(crate) fn next_leaders(&self, local_state: &LocalState<'_>, cluster: &Cluster) -> Vec<u64> {
+        let sources = self.sources(local_state, cluster);
+        if !sources.is_empty() {
+            return sources;
+        }
         let is_eligible = |peer: &PeerResponses| peer.is_healthy() && peer.has_any_hash();
-        let voters =
-            cluster.voters().filter_map(|voter| self.peer_responses.get_key_value(&voter.id));
-        let index = |peer: &PeerResponses| peer.peer_report.as_ref().map(|report| report.index);
-        let most_up_to_date =
-            voters.filter(|(_, peer)| is_eligible(peer)).max_by_key(|(_, peer)| index(peer));
-        let source = self.sources(local_state, cluster).first().copied();
-        let fallback = most_up_to_date.map(|(id, _)| *id);
-        source.or(fallback)
+        let ids = cluster.voters().map(|voter| voter.id);
+        ids.filter(|id| self.peer_responses.get(id).is_some_and(is_eligible)).collect()
     }
 
     /// The voters whose history contradicts this member's.

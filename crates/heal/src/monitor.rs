@@ -768,7 +768,7 @@ impl<D: Disk> Monitor<D> {
         let mut events: Vec<_> =
             snapshots.map(|message| Event::SnapshotSent { to: message.to, status }).collect();
         if is_suspect && !events.is_empty() {
-            events.extend(hash_check.next_leader(local_state, cluster).map(Event::TransferLeader));
+            events.push(Event::Outvoted(hash_check.next_leaders(local_state, cluster)));
         }
         events.into_iter().map(Action::Consensus).collect()
     }

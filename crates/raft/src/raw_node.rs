@@ -20,7 +20,7 @@ use crate::raft::Raft;
 use crate::status::{BasicStatus, SoftState, StateType, Status};
 use crate::storage::Storage;
 use crate::trace::Tracer;
-use crate::tracker::Progress;
+use crate::tracker::{Progress, ProgressMap};
 
 pub use ready::Ready;
 
@@ -372,6 +372,12 @@ impl<S: Storage> RawNode<S> {
         let is_leader = basic.soft_state.raft_state == StateType::Leader;
         let progress = if is_leader { Some(&self.raft.trk.progress) } else { None };
         Status { basic, config: &self.raft.trk.config, progress }
+    }
+
+    /// The progress of all members.
+    #[doc(hidden)]
+    pub const fn progress(&self) -> &ProgressMap {
+        &self.raft.trk.progress
     }
 
     /// Calls `visit` with the progress of each member in the order of IDs. Does not allocate.

@@ -7,8 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::message::ProbeOutcome;
+use raft::tracker::ProgressMap;
 
+use crate::message::{Effect, ProbeOutcome};
+
+/// The hint in the heartbeat responses of a member that has given way.
+pub(crate) const GIVEN_WAY: u64 = 1;
 /// A link is a black hole after this many lost probes in a row. Congestion can lose a single one.
 const LOST_PROBES: u32 = 2;
 /// The election timeouts between two probes, unless the second is to confirm a loss.
@@ -18,24 +22,16 @@ const PROBE_INTERVAL_ROUNDS: u32 = 5;
 /// out.
 const SILENT_ROUNDS: u32 = 7;
 
-/// Another member, as Raft tracks it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Peer {
-    pub(crate) id: u64,
-    pub(crate) is_voter: bool,
-    /// Meaningful only on a leader.
-    pub(crate) match_index: u64,
-}
-
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
-    peer: Option<Peer>,
+    /// Meaningful only on a leader.
+    match_index: u64,
     /// The ticks for which the follower has lacked entries, and has stored none.
     stalled_ticks: u32,
     /// The ticks since its last heartbeat response; `None` if it has sent none in this term.
     silent_ticks: Option<u32>,
-    /// Whether its last heartbeat response said that it has given way itself.
-    has_given_way: bool,
+    /// Why it should not lead, according to its last heartbeat response.
+    hint: u64,
     lost_probes: u32,
     is_probing: bool,
     ticks_until_probe: u32,
@@ -45,16 +41,6 @@ impl Link {
     fn is_black_hole(&self) -> bool {
         self.lost_probes >= LOST_PROBES
     }
-}
-
-/// A voter that responds to the leader's heartbeats.
-#[derive(Clone, Copy, Debug)]
-struct LiveVoter {
-    id: u64,
-    match_index: u64,
-    /// Whether the entries that it lacks are lost in a black hole.
-    is_blocked: bool,
-    has_given_way: bool,
 }
 
 /// What a member knows about its links to the others.
@@ -80,22 +66,26 @@ impl Links {
         self.links.iter().filter(|(_, link)| link.is_black_hole()).map(|(id, _)| *id)
     }
 
-    /// Whether black holes would keep this member's entries from a quorum of all voters.
-    pub(crate) fn are_blocking(&self, peers: &[Peer]) -> bool {
-        let voters = || peers.iter().filter(|peer| peer.is_voter);
-        let reached = voters().filter(|peer| self.black_holes().all(|id| id != peer.id));
-        !cluster::is_majority(reached.count() + 1, voters().count() + 1)
+    pub(crate) fn is_black_hole(&self, id: u64) -> bool {
+        self.links.get(&id).is_some_and(Link::is_black_hole)
     }
 
-    pub(crate) fn has_given_way(&self, id: u64) -> bool {
-        self.links.get(&id).is_some_and(|link| link.has_given_way)
+    /// Whether the entries that a follower lacks are lost in a black hole.
+    pub(crate) fn is_blocked(&self, id: u64) -> bool {
+        self.is_black_hole(id) && self.links[&id].stalled_ticks >= self.election_ticks
     }
 
-    pub(crate) fn record_heartbeat_response(&mut self, from: u64, has_given_way: bool) {
-        if let Some(link) = self.links.get_mut(&from) {
-            link.silent_ticks = Some(0);
-            link.has_given_way = has_given_way;
-        }
+    /// The hint in a follower's last heartbeat response; `None` if it counts as down.
+    pub(crate) fn hint(&self, id: u64) -> Option<u64> {
+        let link = self.links.get(&id)?;
+        let silent_ticks_max = self.election_ticks.saturating_mul(SILENT_ROUNDS);
+        (link.silent_ticks? <= silent_ticks_max).then_some(link.hint)
+    }
+
+    pub(crate) fn record_heartbeat_response(&mut self, from: u64, hint: u64) {
+        let link = self.links.entry(from).or_default();
+        link.silent_ticks = Some(0);
+        link.hint = hint;
     }
 
     pub(crate) fn record_stopped_peer(&mut self, id: u64) {
@@ -120,66 +110,37 @@ impl Links {
         (link.is_black_hole() != was_black_hole).then_some(!was_black_hole)
     }
 
-    /// Returns the members to probe now. `last_index` is that of the log, if this member leads.
-    pub(crate) fn tick(&mut self, peers: &[Peer], last_index: Option<u64>) -> Vec<u64> {
-        let mut due = Vec::new();
-        for &peer in peers {
-            let link = self.links.entry(peer.id).or_default();
-            let previous = link.peer.replace(peer);
-            let is_stalled = last_index.is_some_and(|last| peer.match_index < last)
-                && previous.is_some_and(|previous| previous.match_index == peer.match_index);
+    /// Sends the probes that are due. `last_index` is that of the log, if this member leads.
+    pub(crate) fn tick(
+        &mut self,
+        local_id: u64,
+        members: &ProgressMap,
+        last_index: Option<u64>,
+        out: &mut Vec<Effect>,
+    ) {
+        for (id, peer) in members.iter().filter(|(id, _)| *id != local_id) {
+            let link = self.links.entry(id).or_default();
+            let is_stalled =
+                last_index > Some(peer.match_index) && link.match_index == peer.match_index;
+            link.match_index = peer.match_index;
             link.stalled_ticks = if is_stalled { link.stalled_ticks.saturating_add(1) } else { 0 };
             link.silent_ticks =
                 last_index.and(link.silent_ticks).map(|ticks| ticks.saturating_add(1));
             link.ticks_until_probe = link.ticks_until_probe.saturating_sub(1);
             // A frozen process would lose the probe too, so the follower must have just responded.
-            let is_suspect = (link.stalled_ticks >= self.election_ticks || link.has_given_way)
+            let is_suspect = (link.stalled_ticks >= self.election_ticks || link.hint == GIVEN_WAY)
                 && link.silent_ticks == Some(1);
             if (is_suspect || link.lost_probes > 0)
                 && !link.is_probing
                 && link.ticks_until_probe == 0
             {
                 link.is_probing = true;
-                due.push(peer.id);
+                out.push(Effect::Probe(id));
             }
         }
         self.links.retain(|id, link| {
             (last_index.is_some() || link.lost_probes > 0 || link.is_probing)
-                && peers.iter().any(|peer| peer.id == *id)
+                && members.get(*id).is_some()
         });
-        due
-    }
-
-    /// On a leader that black holes keep from a quorum: the voter that should lead instead. The
-    /// others must be able to elect it, since this member has a longer log and refuses its vote. A
-    /// voter that has given way itself is never chosen, so the elections end if all links are bad.
-    /// `failed` is the last choice, if that one was not elected.
-    pub(crate) fn successor(&self, failed: Option<u64>) -> Option<u64> {
-        self.black_holes().next()?;
-        let mut voter_count = 1;
-        let mut live = Vec::new();
-        for link in self.links.values() {
-            let Some(Peer { id, is_voter: true, match_index }) = link.peer else { continue };
-            voter_count += 1;
-            let silent_ticks_max = self.election_ticks.saturating_mul(SILENT_ROUNDS);
-            if link.silent_ticks.is_some_and(|ticks| ticks <= silent_ticks_max) {
-                let is_blocked = link.is_black_hole() && link.stalled_ticks >= self.election_ticks;
-                let has_given_way = link.has_given_way;
-                live.push(LiveVoter { id, match_index, is_blocked, has_given_way });
-            }
-        }
-        let reached = live.iter().filter(|voter| !voter.is_blocked).count();
-        if cluster::is_majority(reached + 1, voter_count) {
-            return None;
-        }
-        let can_win = |candidate: &LiveVoter| {
-            let votes = live.iter().filter(|voter| voter.match_index <= candidate.match_index);
-            cluster::is_majority(votes.count(), voter_count)
-        };
-        let candidates = live.iter().filter(|voter| !voter.has_given_way && can_win(voter));
-        // A voter that this member still reaches is probably on its side of the black hole.
-        let best = candidates
-            .max_by_key(|voter| (Some(voter.id) != failed, voter.is_blocked, voter.match_index));
-        best.map(|voter| voter.id)
     }
 }

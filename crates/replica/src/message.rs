@@ -117,11 +117,14 @@ pub enum Event {
         /// Whether the receiver got it.
         status: raft::SnapshotStatus,
     },
-    /// Transfer the leadership to this member, if possible.
+    /// An operator asks to transfer the leadership to this member, if possible.
     TransferLeader(u64),
     /// This member is short of disk space, and these voters have more. It transfers leadership to
     /// one of them, and does not request it back. Apply repeats this for as long as it holds.
     ShortOfSpace(Vec<u64>),
+    /// This member's data is suspect, and that of these voters is not. It transfers leadership to
+    /// one of them.
+    Outvoted(Vec<u64>),
     /// Stop accepting proposals, and transfer leadership if another member can take it. The owner
     /// should keep the replica running while [`crate::Replica::is_handing_over`], up to a timeout
     /// of its own.

@@ -10,10 +10,13 @@ mod placement;
 mod promoter;
 mod proposals;
 mod start;
+mod transfer;
+mod transfer_rules;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use raft::tracker::Progress;
 use raft::{
     Entry, LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, Message, MessageType, RawNode, Snapshot,
     Storage,
@@ -32,11 +35,12 @@ use crate::retention::{Receivers, Retention};
 use crate::wal_writes::PendingWalWrites;
 
 use back_pressure::FORWARDED_PROPOSAL_ID;
-use black_holes::{Abdication, HAS_GIVEN_WAY};
+use black_holes::Abdication;
 use leadership::{Candidacy, Leadership};
 use log::{AppendAck, LeaderAck};
 use placement::Placement;
 use proposals::reject;
+use transfer_rules::{Backoffs, Reason};
 
 pub use promoter::Promoter;
 pub use proposals::HELD_PROPOSALS_MAX;
@@ -86,6 +90,7 @@ pub struct Replica {
     retention: Retention,
     leadership: Leadership,
     placement: Placement,
+    backoffs: Backoffs,
     links: Links,
     abdication: Option<Abdication>,
     committed: u64,
@@ -143,9 +148,7 @@ impl Replica {
     /// has nothing in flight, so the ticks may pause until the next other event.
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
-        let mut members = 0;
-        self.node.with_progress(|_, _| members += 1);
-        members != 1
+        self.node.progress().len() != 1
             || self.leadership.leader != Some(self.options.id)
             || self.applied < self.node.storage().last_index()
             || self.awaits_applied()
@@ -164,14 +167,8 @@ impl Replica {
     /// The IDs of voters and learners in Raft's current configuration, each in ascending order.
     #[must_use]
     pub fn configuration(&self) -> (Vec<u64>, Vec<u64>) {
-        let mut voters = Vec::new();
-        let mut learners = Vec::new();
-        self.node.with_progress(|id, progress| {
-            if progress.is_learner { &mut learners } else { &mut voters }.push(id);
-        });
-        voters.sort_unstable();
-        learners.sort_unstable();
-        (voters, learners)
+        let learners = self.node.progress().iter().filter(|(_, progress)| progress.is_learner);
+        (voters(&self.node).map(|(id, _)| id).collect(), learners.map(|(id, _)| id).collect())
     }
 
     /// A description of role, log and followers, for debugging.
@@ -204,12 +201,13 @@ impl Replica {
     pub fn handle(&mut self, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::Tick => {
-                self.handle_tick(out);
+                self.handle_tick();
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
                 self.probe_overdue(out);
                 self.campaign_if_due();
-                self.tick_links(out);
-                self.tick_placement(out);
+                let mut reasons =
+                    [self.detect_stalled_disk(), self.tick_links(out), self.tick_placement()];
+                self.transfer_leadership(&mut reasons, out);
                 self.update_retention(self.options.tick, out);
             }
             Event::Propose(proposals) => self.queue_proposals(proposals, out),
@@ -240,11 +238,6 @@ impl Replica {
                 if self.former_leader_ticks > 0 && leadership::is_premature_vote(&message) {
                     return;
                 }
-                if matches!(message.msg_type, MessageType::HeartbeatResp | MessageType::TimeoutNow)
-                {
-                    self.placement
-                        .record_message(&message, self.node.basic_status().hard_state.term);
-                }
                 if message.msg_type == MessageType::Prop && self.should_defer_conf_change(&message)
                 {
                     self.deferred_conf_change = Some(Box::new(message));
@@ -272,15 +265,38 @@ impl Replica {
             Event::Probed { to, outcome } => self.handle_probed(to, outcome, out),
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
-            Event::ShortOfSpace(successors) => self.handle_short_of_space(&successors, out),
+            Event::ShortOfSpace(successors) => {
+                let reason = self.detect_low_space(successors);
+                self.transfer_leadership(&mut [reason], out);
+            }
+            Event::Outvoted(successors) => {
+                self.placement.nominees = successors;
+                self.transfer_leadership(&mut [Some(Reason::Outvoted)], out);
+            }
             Event::Stop => self.handle_stop(out),
         }
     }
 
-    fn handle_tick(&mut self, out: &mut Vec<Effect>) {
+    /// Passes on what a peer's message says about who should lead.
+    fn record_contact(&mut self, message: &Message) {
+        let Message { from, term, .. } = *message;
+        let is_current = || term == self.node.basic_status().hard_state.term;
+        match message.msg_type {
+            MessageType::HeartbeatResp if is_current() => {
+                self.links.record_heartbeat_response(from, message.index);
+                self.placement.record_priority(from, message.reject_hint);
+            }
+            MessageType::TimeoutNow if is_current() => self.placement.record_transfer(from, term),
+            MessageType::Heartbeat if term >= self.leadership.term => self.record_heartbeat(from),
+            _ => {}
+        }
+    }
+
+    fn handle_tick(&mut self) {
         self.former_leader_ticks = self.former_leader_ticks.saturating_sub(1);
         self.first_apply_ticks = self.first_apply_ticks.saturating_sub(1);
         self.wal_writes.tick();
+        self.backoffs.tick();
         self.apply_progress.tick();
         self.forwarded.tick();
         self.held_appends.tick();
@@ -294,12 +310,7 @@ impl Replica {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
-        if self.is_leader() {
-            self.node.tick();
-            if self.is_disk_stalled() {
-                self.transfer_if_disk_stalled(out);
-            }
-        } else if self.may_campaign() {
+        if self.is_leader() || self.may_campaign() {
             self.node.tick();
         } else {
             // Time goes on, but this member does not start an election.
@@ -416,9 +427,10 @@ impl Replica {
                 {
                     return;
                 }
+                let handicap = self.handicap();
                 out.push(Effect::Send(Message {
-                    reject_hint: self.advertised_priority(),
-                    index: if self.abdication.is_some() { HAS_GIVEN_WAY } else { 0 },
+                    reject_hint: if handicap.is_none() { self.options.leader_priority } else { 0 },
+                    index: handicap.map_or(0, Reason::hint),
                     ..message
                 }));
             }
@@ -466,6 +478,11 @@ impl Replica {
             .filter(|id| *id != FORWARDED_PROPOSAL_ID);
         let changes = self.pending_conf_changes.drain(..).map(|(_, change)| change.id);
         reject(pending.chain(changes).collect(), api::Error::Stopped, out);
-        self.transfer_leadership();
+        self.transfer_leadership(&mut [Some(Reason::Stopping)], out);
     }
+}
+
+/// All voters in the order of their IDs. Their progress is meaningful only on a leader.
+fn voters(node: &RawNode<LogCache>) -> impl Iterator<Item = (u64, &Progress)> {
+    node.progress().iter().filter(|(_, progress)| !progress.is_learner)
 }

@@ -40,19 +40,17 @@ struct LastCheck {
 }
 
 /// The finding that a leader has been slow for long enough to transfer leadership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(crate) struct Slowness {
     /// How long a write waits for the leader.
     pub(crate) leader_delay: Duration,
-    /// The fastest follower.
-    pub(crate) follower: u64,
-    /// How long that one takes to store an entry.
-    pub(crate) follower_delay: Duration,
+    /// The followers that are much faster, and how long each takes to store an entry.
+    pub(crate) faster: BTreeMap<u64, Duration>,
 }
 
 /// The measurements of about one election timeout. A window begins with a write, so an idle leader
 /// needs no checks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct MeasurementWindow {
     started_at: Duration,
     /// When the next check is due.
@@ -92,12 +90,13 @@ impl SlowLeaderDetector {
         self.window.as_ref().map(|round| round.due)
     }
 
-    /// Samples the state before a flush. `last_index` is the end of the Raft log.
+    /// Samples the state before a flush. `last_index` is the end of the Raft log, and `voters` has
+    /// each voter's ID and match index.
     pub(crate) fn check(
         &mut self,
         now: Duration,
         last_index: u64,
-        voters: impl FnOnce() -> Vec<Voter>,
+        voters: impl Iterator<Item = (u64, u64)>,
     ) -> Option<Slowness> {
         let interval = self.tick / CHECKS_PER_TICK;
         let previous = self.last_check;
@@ -121,9 +120,7 @@ impl SlowLeaderDetector {
             window.squared_lateness += lateness.as_micros().pow(2);
             window.due = now + interval;
         }
-        if window.probe.is_some() {
-            window.update_probe(now, &voters(), self.id, self.tick);
-        }
+        window.update_probe(now, voters, self.id, self.tick);
         if window.probe.is_some() || now < window.started_at + self.election_timeout {
             return None;
         }
@@ -146,23 +143,9 @@ impl SlowLeaderDetector {
     }
 }
 
-/// A voter's replication progress, as the leader sees it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Voter {
-    pub(crate) id: u64,
-    pub(crate) match_index: u64,
-}
-
 impl MeasurementWindow {
     fn new(started_at: Duration, due: Duration) -> Self {
-        Self {
-            started_at,
-            due,
-            squared_lateness: 0,
-            probe: None,
-            probe_started_at: started_at,
-            delays: BTreeMap::new(),
-        }
+        Self { started_at, due, probe_started_at: started_at, ..Self::default() }
     }
 
     fn probe_count(&self) -> usize {
@@ -171,24 +154,32 @@ impl MeasurementWindow {
 
     /// Records who has stored the probe's entry. Once the leader has, it waits for followers only
     /// until `limit`.
-    fn update_probe(&mut self, now: Duration, voters: &[Voter], leader: u64, limit: Duration) {
+    fn update_probe(
+        &mut self,
+        now: Duration,
+        voters: impl Iterator<Item = (u64, u64)>,
+        leader: u64,
+        limit: Duration,
+    ) {
         let Some(probe) = &mut self.probe else { return };
         let delay = now - self.probe_started_at;
         let is_timed_out = delay >= limit && probe.acked_by.contains(&leader);
-        for &Voter { id, match_index } in voters {
+        let mut is_complete = true;
+        for (id, match_index) in voters {
             if (match_index >= probe.index || is_timed_out) && !probe.acked_by.contains(&id) {
                 probe.acked_by.push(id);
                 // A follower that has not responded must never look faster than the leader.
                 let delay = if match_index >= probe.index { delay } else { Duration::MAX };
                 self.delays.entry(id).or_default().push(delay);
             }
+            is_complete &= probe.acked_by.contains(&id);
         }
-        if voters.iter().all(|voter| probe.acked_by.contains(&voter.id)) {
+        if is_complete {
             self.probe = None;
         }
     }
 
-    /// Compares the leader with its fastest follower.
+    /// Compares the leader with its followers.
     fn slowness(self, leader: u64, span: Duration) -> Option<Slowness> {
         let sampled = self.delays.into_iter().filter(|(_, delays)| delays.len() >= PROBES_MIN);
         let mut medians: BTreeMap<u64, Duration> =
@@ -197,9 +188,8 @@ impl MeasurementWindow {
         let scheduling_delay = self.squared_lateness / (2 * span.as_micros().max(1));
         let leader_delay =
             medians.remove(&leader)?.saturating_add(Duration::from_micros(scheduling_delay as u64));
-        let (follower, follower_delay) = medians.into_iter().min_by_key(|(_, delay)| *delay)?;
-        let is_slow = leader_delay / SLOWNESS_FACTOR >= follower_delay;
-        if is_slow { Some(Slowness { leader_delay, follower, follower_delay }) } else { None }
+        medians.retain(|_, delay| leader_delay / SLOWNESS_FACTOR >= *delay);
+        if medians.is_empty() { None } else { Some(Slowness { leader_delay, faster: medians }) }
     }
 }
 

@@ -609,10 +609,11 @@ fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_i
                 .expect("a journal"),
         );
         assert!(!actions.iter().any(|action| matches!(action, Action::SendSnapshot(_))));
-        let is_handover = |action: &Action| {
-            matches!(action, Action::Consensus(replica::Event::TransferLeader(2)))
-        };
-        assert_eq!(actions.iter().any(is_handover), hands_over);
+        let successors = actions.iter().find_map(|action| match action {
+            Action::Consensus(replica::Event::Outvoted(ids)) => Some(ids.clone()),
+            _ => None,
+        });
+        assert_eq!(successors.unwrap_or_default(), Vec::from_iter(hands_over.then_some(2)));
     }
 }
 

@@ -6,23 +6,18 @@
 // DIFF(etcd): in etcd, it stays the leader, and all writes time out.
 
 use known_bugs::known_bug;
+use raft::tracker::Progress;
 use raft::{Level, LogLine, Message, MessageType, Storage};
 
-use super::Replica;
-use crate::links::Peer;
+use super::transfer_rules::Reason;
+use super::{Replica, voters};
 use crate::message::{Effect, ProbeOutcome};
 
-/// The `index` in the heartbeat responses of a member that has given way. Raft does not read it
-/// there, and neither does etcd.
-pub(super) const HAS_GIVEN_WAY: u64 = 1;
-/// The election timeouts without a leader after which such a member campaigns after all. The others
-/// have had two attempts by then, and may need its log.
+/// The election timeouts without a leader after which a member that has given way campaigns after
+/// all. The others have had two attempts by then, and may need its log.
 const ABSTAIN_ROUNDS: u32 = 5;
-/// The election timeouts until a leader gives way again, if its successor was not elected. They
-/// double with each attempt.
-const RETRY_ROUNDS: u32 = 30;
 
-const MTU_ADVICE: &str = "The likely cause is an MTU that is larger than the network carries. Find the largest SIZE that passes with `ping -M do -s SIZE PEER`, and lower the MTU of the members' interfaces to SIZE plus 28";
+pub(super) const MTU_ADVICE: &str = "The likely cause is an MTU that is larger than the network carries. Find the largest SIZE that passes with `ping -M do -s SIZE PEER`, and lower the MTU of the members' interfaces to SIZE plus 28";
 
 /// The state of a member that has given way, or would have to if it led, until one of its links is
 /// repaired.
@@ -30,9 +25,6 @@ const MTU_ADVICE: &str = "The likely cause is an MTU that is larger than the net
 pub(super) struct Abdication {
     /// The member that it has told to campaign, until that one is seen to lead.
     successor: Option<u64>,
-    /// The attempts since a successor was last elected.
-    attempts: u32,
-    ticks_until_retry: u32,
     ticks_without_leader: u32,
 }
 
@@ -48,20 +40,11 @@ impl Replica {
         self.abdication.as_ref().is_some_and(|abdication| abdication.ticks_without_leader < ticks)
     }
 
-    /// Records what a peer's message says about the links and the leader.
-    pub(super) fn record_contact(&mut self, message: &Message) {
-        match (message.msg_type, &mut self.abdication) {
-            (MessageType::HeartbeatResp, _) => {
-                self.links.record_heartbeat_response(message.from, message.index == HAS_GIVEN_WAY);
-            }
-            (MessageType::Heartbeat, Some(abdication)) if message.term >= self.leadership.term => {
-                abdication.ticks_without_leader = 0;
-                if abdication.successor == Some(message.from) {
-                    *abdication = Abdication::default();
-                }
-            }
-            _ => {}
-        }
+    /// Records that a member is the leader.
+    pub(super) fn record_heartbeat(&mut self, leader: u64) {
+        let Some(abdication) = &mut self.abdication else { return };
+        abdication.ticks_without_leader = 0;
+        abdication.successor.take_if(|successor| *successor == leader);
     }
 
     pub(super) fn handle_probed(&mut self, to: u64, outcome: ProbeOutcome, out: &mut Vec<Effect>) {
@@ -80,61 +63,64 @@ impl Replica {
         out.push(Effect::Log(vec![line]));
     }
 
-    pub(super) fn tick_links(&mut self, out: &mut Vec<Effect>) {
+    /// Probes the links, and detects that black holes keep this leader from committing.
+    pub(super) fn tick_links(&mut self, out: &mut Vec<Effect>) -> Option<Reason> {
         let is_leader = self.is_leader();
         if !is_leader && self.links.is_empty() {
-            return;
+            return None;
         }
-        let mut peers = Vec::new();
-        self.node.with_progress(|id, progress| {
-            if id != self.options.id {
-                let is_voter = !progress.is_learner;
-                peers.push(Peer { id, is_voter, match_index: progress.match_index });
-            }
-        });
-        let last_index = self.node.storage().last_index();
-        let due = self.links.tick(&peers, is_leader.then_some(last_index));
-        out.extend(due.into_iter().map(Effect::Probe));
-        if self.links.are_blocking(&peers) {
-            self.abdication.get_or_insert_default();
-        } else if self.links.black_holes().next().is_none() {
-            // The members behind the black holes have been removed.
+        let last_index = is_leader.then(|| self.node.storage().last_index());
+        self.links.tick(self.options.id, self.node.progress(), last_index, out);
+        if self.black_holes().next().is_none() {
+            // The members behind the black holes may have been removed.
             self.abdication = None;
+            return None;
         }
-        if let Some(abdication) = &mut self.abdication {
-            abdication.ticks_until_retry = abdication.ticks_until_retry.saturating_sub(1);
-            abdication.ticks_without_leader =
-                if is_leader { 0 } else { abdication.ticks_without_leader.saturating_add(1) };
+        let is_reached = |id| self.links.hint(id).is_some() && !self.links.is_blocked(id);
+        let is_blocked = last_index > Some(self.committed)
+            && !self.is_quorum(|id, _| id == self.options.id || is_reached(id))
+            && voters(&self.node).any(|(id, voter)| self.can_win(id, voter));
+        if is_blocked || !self.is_quorum(|id, _| !self.links.is_black_hole(id)) {
+            self.abdication.get_or_insert_default();
         }
-        if self.committed < last_index && self.may_transfer() {
-            self.transfer_if_blocked(out);
+        let abdication = self.abdication.as_mut()?;
+        abdication.ticks_without_leader =
+            if is_leader { 0 } else { abdication.ticks_without_leader.saturating_add(1) };
+        if abdication.successor.is_none() {
+            self.backoffs.reset(Reason::BlackHole);
         }
+        if known_bug!("leader-stays-behind-black-hole") {
+            return None;
+        }
+        is_blocked.then_some(Reason::BlackHole)
     }
 
-    fn transfer_if_blocked(&mut self, out: &mut Vec<Effect>) {
-        if known_bug!("leader-stays-behind-black-hole") {
-            return;
-        }
+    /// Whether the others can elect a voter. This leader has a longer log, and refuses its vote.
+    pub(super) fn can_win(&self, id: u64, candidate: &Progress) -> bool {
+        let is_up = |id| self.links.hint(id).is_some();
+        is_up(id)
+            && self.is_quorum(|id, voter| is_up(id) && voter.match_index <= candidate.match_index)
+    }
+
+    fn is_quorum(&self, counts: impl Fn(u64, &Progress) -> bool) -> bool {
+        let votes = voters(&self.node).filter(|(id, voter)| counts(*id, voter));
+        cluster::is_majority(votes.count(), voters(&self.node).count())
+    }
+
+    /// Prefers any voter to the last choice, if that one was not elected. Then it prefers one
+    /// beyond the black hole: a voter that this member still reaches is probably on its side.
+    pub(super) fn side_preference(&self, id: u64) -> (bool, bool) {
         let failed = self.abdication.as_ref().and_then(|abdication| abdication.successor);
-        let Some(successor) = self.links.successor(failed) else { return };
-        let abdication = self.abdication.get_or_insert_default();
-        if abdication.ticks_until_retry > 0 {
-            return;
-        }
-        let rounds = RETRY_ROUNDS.saturating_mul(2_u32.saturating_pow(abdication.attempts));
-        abdication.ticks_until_retry = self.options.election_ticks.saturating_mul(rounds);
-        abdication.attempts += 1;
-        abdication.successor = Some(successor);
-        let id = self.options.id;
-        let text = format!(
-            "{id:x} cannot commit, because its large messages reach no quorum. Transferring leadership to {successor:x}. {MTU_ADVICE}"
-        );
-        out.push(Effect::Log(vec![LogLine { level: Level::Warning, text }]));
-        // During a transfer, the leader takes no proposals, and has each keep-alive confirmed.
-        self.node.transfer_leader(successor);
+        (Some(id) != failed, self.links.is_blocked(id))
+    }
+
+    /// Tells the transferee to campaign. During the transfer, the leader takes no proposals, and
+    /// has each keep-alive confirmed.
+    pub(super) fn give_way_to(&mut self, successor: u64, out: &mut Vec<Effect>) {
+        self.abdication.get_or_insert_default().successor = Some(successor);
         out.push(Effect::Send(Message {
             msg_type: MessageType::TimeoutNow,
-            from: id,
+            from: self.options.id,
             to: successor,
             term: self.node.basic_status().hard_state.term,
             ..Message::default()

@@ -1,10 +1,11 @@
-//! Leader changes and leadership transfer.
+//! Elections and leader changes.
 
 use std::ops::Range;
 
 use raft::{Message, MessageType};
 
-use super::Replica;
+use super::transfer_rules::Reason;
+use super::{Replica, voters};
 use crate::message::{Effect, ReadDelay};
 
 /// When the leader is gone, each voter in turn tries to become leader for this number of ticks.
@@ -63,29 +64,13 @@ impl Replica {
         !self.is_disk_stalled() && !self.abstains()
     }
 
-    /// Transfers the leadership if the other members have committed entries without this member's
-    /// disk, and so can continue without it. A leader applies an entry, and responds to its client,
-    /// only after persisting the entry itself.
+    /// Whether the other members have committed entries without this leader's disk, and so can
+    /// continue without it. A leader applies an entry, and responds to its client, only after
+    /// persisting the entry itself.
     // DIFF(etcd): in etcd, it stays the leader, and clients get no responses.
-    pub(super) fn transfer_if_disk_stalled(&mut self, out: &mut Vec<Effect>) {
-        let status = self.node.basic_status();
-        let mut persisted_index = u64::MAX;
-        self.node.with_progress(|id, progress| {
-            if id == status.id {
-                persisted_index = progress.match_index;
-            }
-        });
-        if status.hard_state.commit <= persisted_index || status.lead_transferee != 0 {
-            return;
-        }
-        let Some(successor) = self.successor() else { return };
-        let text = format!(
-            "{:x} has stored nothing for {} ticks while the others have committed: its disk has stalled. Transferring leadership to {successor:x}",
-            status.id,
-            self.wal_writes.oldest_age_ticks()
-        );
-        out.push(Effect::Log(vec![raft::LogLine { level: raft::Level::Warning, text }]));
-        self.node.transfer_leader(successor);
+    pub(super) fn detect_stalled_disk(&self) -> Option<Reason> {
+        let persisted = self.node.progress().get(self.options.id)?.match_index;
+        (self.is_disk_stalled() && persisted < self.logged_commit()).then_some(Reason::Stalled)
     }
 
     /// Handles the exit of another member's process. If it was the leader, the remaining voters try
@@ -101,15 +86,9 @@ impl Replica {
             return;
         }
         self.exited_peers.insert(id);
-        let mut voters = 0;
-        let mut remaining_voters = Vec::new();
-        self.node.with_progress(|other, progress| {
-            voters += usize::from(!progress.is_learner);
-            if !progress.is_learner && !self.exited_peers.contains(&other) {
-                remaining_voters.push(other);
-            }
-        });
-        let has_quorum = cluster::is_majority(remaining_voters.len(), voters);
+        let ids = voters(&self.node).map(|(id, _)| id);
+        let remaining_voters: Vec<u64> = ids.filter(|id| !self.exited_peers.contains(id)).collect();
+        let has_quorum = cluster::is_majority(remaining_voters.len(), voters(&self.node).count());
         if !has_quorum {
             self.candidacy = None;
         }
@@ -147,38 +126,6 @@ impl Replica {
         }
     }
 
-    /// After [`Event::Stop`](crate::Event::Stop): whether this member is still the leader and
-    /// another member could take over.
-    #[must_use]
-    pub fn is_handing_over(&self) -> bool {
-        self.is_stopping && self.successor().is_some()
-    }
-
-    /// On the leader: the best voter to lead next. It was active recently and has most of the log.
-    #[must_use]
-    pub fn successor(&self) -> Option<u64> {
-        if !self.is_leader() {
-            return None;
-        }
-        let mut best = None;
-        self.node.with_progress(|id, progress| {
-            let is_eligible =
-                id != self.options.id && !progress.is_learner && progress.recent_active;
-            let candidate =
-                (progress.match_index, !self.links.has_given_way(id), std::cmp::Reverse(id));
-            if is_eligible && best.is_none_or(|best| candidate > best) {
-                best = Some(candidate);
-            }
-        });
-        best.map(|(_, _, std::cmp::Reverse(id))| id)
-    }
-
-    pub(super) fn transfer_leadership(&mut self) {
-        if let Some(successor) = self.successor() {
-            self.node.transfer_leader(successor);
-        }
-    }
-
     /// If this member is the only voter, starts an election at once, without waiting for an
     /// election timeout.
     pub(super) fn campaign_if_only_voter(&mut self) {
@@ -186,15 +133,7 @@ impl Replica {
             return;
         }
         let status = self.node.basic_status();
-        let is_only_voter = {
-            let mut voters = 0;
-            let mut includes_self = false;
-            self.node.with_progress(|id, progress| {
-                voters += usize::from(!progress.is_learner);
-                includes_self |= id == status.id && !progress.is_learner;
-            });
-            voters == 1 && includes_self
-        };
+        let is_only_voter = voters(&self.node).map(|(id, _)| id).eq([status.id]);
         let is_idle = status.soft_state.lead == 0
             && status.soft_state.raft_state == raft::StateType::Follower;
         if is_only_voter && is_idle {
@@ -221,10 +160,8 @@ impl Replica {
         self.reads.reissue();
         self.demote(out);
         let is_leader = leader == self.options.id;
-        if is_leader {
-            self.start_leader_state();
-        } else {
-            self.placement.clear_leader_state();
+        self.reset_placement();
+        if !is_leader {
             // Only a leader tracks the snapshots that it sends.
             self.receivers.clear();
         }

@@ -6,7 +6,7 @@ use apply::LeaseRequests;
 use known_bugs::known_bug;
 use raft::Storage;
 
-use super::Replica;
+use super::{Replica, voters};
 use crate::leases::Leases;
 use crate::message::{Effect, LeaseRequest, LeaseResponse};
 
@@ -40,8 +40,7 @@ impl Replica {
         }
         let unapplied = self.entries_from(first);
         let term = self.leadership.term;
-        let mut has_peers = false;
-        self.node.with_progress(|id, _| has_peers |= id != self.options.id);
+        let has_peers = self.node.progress().iter().any(|(id, _)| id != self.options.id);
         let leases = Leases::new(&self.options, term, self.applied, &unapplied, has_peers, now);
         self.leases = Some(Box::new(leases));
     }
@@ -86,12 +85,7 @@ impl Replica {
 
     /// Whether another voter has stored nothing of this leader's term.
     fn has_unresponsive_voter(&self) -> bool {
-        let mut is_unresponsive = false;
-        self.node.with_progress(|id, progress| {
-            is_unresponsive |=
-                id != self.options.id && !progress.is_learner && progress.match_index == 0;
-        });
-        is_unresponsive
+        voters(&self.node).any(|(id, voter)| id != self.options.id && voter.match_index == 0)
     }
 
     pub(super) fn handle_lease_query(

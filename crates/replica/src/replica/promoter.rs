@@ -35,17 +35,12 @@ impl Promoter {
         }
         self.ticks_left -= 1;
         let target_index = self.target_index?;
-        let mut chosen = None;
-        replica.node.with_progress(|id, progress| {
+        let (chosen, _) = replica.node.progress().iter().find(|&(id, progress)| {
             let has_caught_up = progress.recent_active && progress.match_index >= target_index;
-            if has_caught_up && cluster.member(id).is_some_and(is_candidate) && may_vote(id) {
-                chosen = chosen.or(Some(id));
-            }
-        });
-        if chosen.is_some() {
-            self.target_index = None;
-        }
-        chosen
+            has_caught_up && cluster.member(id).is_some_and(is_candidate) && may_vote(id)
+        })?;
+        self.target_index = None;
+        Some(chosen)
     }
 }
 

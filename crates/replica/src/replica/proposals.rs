@@ -110,25 +110,16 @@ impl Replica {
     /// Why a learner must not be promoted, if so. It needs nine tenths of the leader's log, as in
     /// etcd.
     fn check_learner_ready(&self, learner: u64) -> Option<api::Error> {
-        let status = self.node.basic_status();
-        if status.soft_state.lead != status.id {
+        if !self.is_leader() {
             return Some(api::Error::NotLeader);
         }
-        let mut leader_match = 0;
-        let mut learner_progress = None;
-        self.node.with_progress(|id, progress| {
-            if id == status.id {
-                leader_match = progress.match_index;
-            }
-            if id == learner {
-                learner_progress = Some((progress.match_index, progress.is_learner));
-            }
-        });
-        match learner_progress {
+        let members = self.node.progress();
+        let leader_match = members.get(self.options.id).map_or(0, |leader| leader.match_index);
+        match members.get(learner) {
             None => Some(api::Error::MemberNotFound),
-            Some((_, false)) => Some(api::Error::MemberNotLearner),
-            Some((learner_match, true))
-                if (learner_match as f64) < leader_match as f64 * READY_FRACTION =>
+            Some(member) if !member.is_learner => Some(api::Error::MemberNotLearner),
+            Some(learner)
+                if (learner.match_index as f64) < leader_match as f64 * READY_FRACTION =>
             {
                 Some(api::Error::LearnerNotReady)
             }

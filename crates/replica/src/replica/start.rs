@@ -9,6 +9,7 @@ use super::Replica;
 use super::leadership::Leadership;
 use super::log::{AppendAck, LeaderAck};
 use super::placement::Placement;
+use super::transfer_rules::Backoffs;
 use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
@@ -192,6 +193,7 @@ impl Replica {
             retention: Retention::default(),
             leadership: Leadership::default(),
             placement: Placement::default(),
+            backoffs: Backoffs::default(),
             committed: 0,
             exited_peers: BTreeSet::new(),
             candidacy: None,

@@ -27,11 +27,11 @@ fn handover(scenario_at: impl Fn(u64) -> Scenario) -> Option<(u64, u64)> {
             continue;
         }
         let stored = |member: usize| log.partition_point(|times| times[member] <= now) as u64;
-        let voter = |member: usize| Voter { id: member as u64 + 1, match_index: stored(member) };
-        let voters = || (0..3).map(voter).collect();
+        let voters = (0..3).map(|member| (member as u64 + 1, stored(member)));
         if let Some(slowness) = detector.check(Duration::from_millis(now), log.len() as u64, voters)
         {
-            return Some((now / 1000, slowness.follower));
+            let (fastest, _) = slowness.faster.into_iter().min_by_key(|(_, delay)| *delay)?;
+            return Some((now / 1000, fastest));
         }
         if log.last().is_none_or(|times| times[0] + think <= now) {
             log.push(delays.map(|delay| now + delay));
@@ -84,7 +84,7 @@ fn a_leader_stays_through_short_troubles() {
 fn an_idle_leader_needs_no_checks() {
     let mut detector = SlowLeaderDetector::new(1, Duration::from_millis(100), 10);
     let mut due_at = |millis, index| {
-        let voters = || [1, 2].map(|id| Voter { id, match_index: index }).to_vec();
+        let voters = [(1, index), (2, index)].into_iter();
         detector.check(Duration::from_millis(millis), index, voters);
         detector.due().map(|due| due.as_millis())
     };

@@ -10,6 +10,7 @@ mod leases;
 mod messages;
 mod placement;
 mod retention;
+mod successors;
 mod ticks;
 
 use std::time::Duration;

@@ -59,9 +59,9 @@ fn successors(replica: &mut Replica, followers: Followers, ticks: u32) -> Vec<u6
     transfers.into_iter().map(|(_, to)| to).collect()
 }
 
-/// The priority in the member's response to a heartbeat of member 3, and whether it has given way.
+/// The priority in the member's response to a heartbeat of member 2, and whether it has given way.
 fn advertised(replica: &mut Replica) -> (u64, bool) {
-    let effects = run(replica, Event::Peer(from(3, MessageType::Heartbeat, 3)));
+    let effects = run(replica, Event::Peer(from(2, MessageType::Heartbeat, 3)));
     let response = effects.into_iter().find_map(|effect| match effect {
         Effect::Send(message) if message.msg_type == MessageType::HeartbeatResp => Some(message),
         _ => None,
@@ -72,14 +72,14 @@ fn advertised(replica: &mut Replica) -> (u64, bool) {
 #[test]
 fn a_leader_gives_way_only_to_a_quorum_behind_black_holes() {
     for (followers, expected) in [
-        (BLOCKED, &[3][..]),
+        (BLOCKED, &[2][..]),
         // The links are thin, or the followers' disks have stalled.
         (Followers { probes: [Delivered; 2], ..BLOCKED }, &[]),
         (Followers { probes: [Lost, Delivered], ..BLOCKED }, &[]),
         (Followers { probes: [Failed; 2], ..BLOCKED }, &[]),
         // Member 2 could not be elected without this member's vote.
         (Followers { respond: [true, false], ..BLOCKED }, &[]),
-        (Followers { have_given_way: [false, true], ..BLOCKED }, &[2]),
+        (Followers { have_given_way: [true, false], ..BLOCKED }, &[3]),
         (Followers { have_given_way: [true; 2], ..BLOCKED }, &[]),
     ] {
         assert_eq!(successors(&mut stuck_leader(), followers, 200), expected, "{followers:?}");
@@ -112,13 +112,13 @@ fn attempts_that_elect_no_successor_back_off_and_alternate() {
     let transfers = play(&mut stuck_leader(), BLOCKED, 3000, MessageType::TimeoutNow);
     let first = transfers[0].0;
     let transfers: Vec<_> = transfers.into_iter().map(|(tick, to)| (tick - first, to)).collect();
-    assert_eq!(transfers, [(0, 3), (300, 2), (900, 3), (2100, 2)]);
+    assert_eq!(transfers, [(0, 2), (300, 3), (900, 2), (2100, 3)]);
 }
 
 #[test]
 fn a_former_leader_stands_back_until_a_link_is_repaired() {
     let mut replica = stuck_leader();
-    assert_eq!(successors(&mut replica, BLOCKED, 20), [3]);
+    assert_eq!(successors(&mut replica, BLOCKED, 20), [2]);
     assert_eq!(advertised(&mut replica), (0, true));
     assert_eq!(replica.black_holes().collect::<Vec<_>>(), [2, 3]);
 
@@ -150,7 +150,7 @@ fn a_leader_that_is_deposed_during_its_probes_finishes_them() {
 fn only_a_delivered_probe_ends_a_black_hole() {
     for (outcome, expected) in [(Lost, (0, true)), (Failed, (0, true)), (Delivered, (5, false))] {
         let mut replica = stuck_leader();
-        assert_eq!(successors(&mut replica, BLOCKED, 20), [3]);
+        assert_eq!(successors(&mut replica, BLOCKED, 20), [2]);
         let followers = Followers { probes: [outcome; 2], respond: [false; 2], ..BLOCKED };
         for _ in 0..100 {
             advertised(&mut replica);

@@ -23,6 +23,7 @@ fn leader_of_five(is_handed: bool) -> Replica {
     for id in [2, 3] {
         let stored = Message { index: 2, ..from(id, MessageType::AppResp, 2) };
         messages_after(&mut replica, Event::Peer(stored));
+        messages_after(&mut replica, Event::Peer(from(id, MessageType::HeartbeatResp, 2)));
     }
     replica
 }
