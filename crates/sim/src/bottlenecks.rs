@@ -23,8 +23,8 @@ pub const EVENTS: [&str; 3] = [SERVED, LEADER_KEPT, ELECTIONS_ENDED];
 
 /// One of this many seeds runs a scenario.
 const SEEDS_PER_SCENARIO: u64 = 20;
-const BLACK_HOLE: Bottleneck = Bottleneck::BlackHole { mtu: 1400 };
-const LARGE_BYTES: u64 = 5000;
+pub(crate) const BLACK_HOLE: Bottleneck = Bottleneck::BlackHole { mtu: 1400 };
+pub(crate) const LARGE_BYTES: u64 = 5000;
 /// 32 kbit/s, at which an entry of `HUGE_BYTES` takes 15 election timeouts.
 const THIN: Bottleneck = Bottleneck::Thin { nanos_per_byte: 250_000 };
 const HUGE_BYTES: u64 = 60_000;
@@ -74,24 +74,29 @@ impl Scenario {
     #[must_use]
     pub fn run(self, seed: u64, options: &Options) -> Report {
         let mut rng = Rng::new(seed);
-        let mut plan = Plan::quiet(&mut rng);
-        plan.bottleneck_scenario = Some(self);
-        plan.members = *rng.pick(&[3, 3, 5]);
-        plan.think_time = 200 * MS;
-        plan.value_bytes = 0;
-        plan.large_value_rate = 0;
-        plan.admission_window = WINDOW;
-        plan.idle_phase_duration = 0;
-        let settings = &mut plan.settings;
-        settings.tick = Duration::from_millis(100);
-        settings.election_ticks = 10;
-        settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
-        settings.has_priorities = rng.chance(300_000);
-        settings.segment_bytes = 256 << 10;
-        settings.log_bytes = None;
-        settings.quota = None;
+        let plan = Plan { bottleneck_scenario: Some(self), ..draw_plan(&mut rng) };
         run::run_plan(seed, plan, rng, options)
     }
+}
+
+/// A plan without faults, with three or five members and the default timeouts.
+pub(crate) fn draw_plan(rng: &mut Rng) -> Plan {
+    let mut plan = Plan::quiet(rng);
+    plan.members = *rng.pick(&[3, 3, 5]);
+    plan.think_time = 200 * MS;
+    plan.value_bytes = 0;
+    plan.large_value_rate = 0;
+    plan.admission_window = WINDOW;
+    plan.idle_phase_duration = 0;
+    let settings = &mut plan.settings;
+    settings.tick = Duration::from_millis(100);
+    settings.election_ticks = 10;
+    settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
+    settings.has_priorities = rng.chance(300_000);
+    settings.segment_bytes = 256 << 10;
+    settings.log_bytes = None;
+    settings.quota = None;
+    plan
 }
 
 impl World {
@@ -104,7 +109,11 @@ impl World {
         self.set_bottlenecks(Bottleneck::BlackHole { mtu }, |from, to| from == node || to == node);
     }
 
-    fn set_bottlenecks(&mut self, bottleneck: Bottleneck, selects: impl Fn(usize, usize) -> bool) {
+    pub(crate) fn set_bottlenecks(
+        &mut self,
+        bottleneck: Bottleneck,
+        selects: impl Fn(usize, usize) -> bool,
+    ) {
         let count = self.nodes.len();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
             if from != to && selects(from, to) {
@@ -113,13 +122,18 @@ impl World {
         }
     }
 
-    pub(crate) fn check_bottleneck(&mut self, scenario: Scenario) {
-        let count = self.nodes.len();
+    /// Waits until all members serve, and returns their leader.
+    pub(crate) fn await_preferred_leader(&mut self) -> Option<usize> {
         self.run_until_condition(60 * SECOND, "start", |world| {
-            world.has_preferred_leader() && world.serving().len() == count
+            world.has_preferred_leader() && world.serving().len() == world.nodes.len()
         });
         self.run_until(self.now + 2 * SECOND);
-        let Some(leader) = self.leader() else { return };
+        self.leader()
+    }
+
+    pub(crate) fn check_bottleneck(&mut self, scenario: Scenario) {
+        let count = self.nodes.len();
+        let Some(leader) = self.await_preferred_leader() else { return };
         self.trace.log(self.now, || format!("{scenario:?} begins, and m{leader} leads"));
         let followers: Vec<usize> = (0..count).filter(|node| *node != leader).collect();
         let term = self.highest_term();
@@ -213,7 +227,7 @@ impl World {
         }
     }
 
-    fn highest_term(&self) -> u64 {
+    pub(crate) fn highest_term(&self) -> u64 {
         let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         processes.map(|process| process.leadership.term).max().unwrap_or(0)
     }

@@ -8,7 +8,8 @@ use crate::features::Features;
 use crate::nemesis::KINDS;
 use crate::run::Options;
 use crate::{
-    backups, bottlenecks, catch_up, healing, housekeeping, operator_errors, space, standby,
+    backups, bottlenecks, catch_up, fault_pairs, healing, housekeeping, operator_errors, space,
+    standby,
 };
 
 /// The number of seeds after which every event must have occurred; `None` if the seeds do not
@@ -82,6 +83,7 @@ pub fn missing_events(
             &housekeeping::EVENTS,
             &catch_up::EVENTS,
             &bottlenecks::EVENTS,
+            &[fault_pairs::EVENT],
         ]
         .concat(),
     };

@@ -26,6 +26,7 @@ pub mod clients;
 pub mod corruption;
 pub mod coverage;
 pub mod crash;
+pub mod fault_pairs;
 pub mod features;
 pub mod healing;
 pub mod housekeeping;

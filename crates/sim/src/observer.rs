@@ -218,6 +218,12 @@ impl Observer {
         }
     }
 
+    /// The leaders of all later terms, in order.
+    #[must_use]
+    pub fn leaders_after(&self, term: u64) -> Vec<u64> {
+        self.leader_by_term.range(term + 1..).map(|(_, leader)| *leader).collect()
+    }
+
     /// When a leader of a later term was first elected.
     #[must_use]
     pub fn next_election_at(&self, term: u64) -> Option<u64> {

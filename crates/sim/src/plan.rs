@@ -7,6 +7,7 @@ use cluster::Version;
 use replica::admission::WINDOW;
 
 use crate::bottlenecks::Scenario;
+use crate::fault_pairs::Pair;
 use crate::features::{Feature, Features};
 use crate::membership::Change;
 use crate::nemesis::{Fault, KINDS};
@@ -157,6 +158,8 @@ pub struct Plan {
     pub black_hole_mtu: Option<usize>,
     /// If set, this scenario takes the place of the faults.
     pub bottleneck_scenario: Option<Scenario>,
+    /// If set, these two faults take the place of the others.
+    pub fault_pair: Option<Pair>,
 }
 
 impl Plan {
@@ -319,6 +322,7 @@ impl Plan {
             schedule: None,
             black_hole_mtu: None,
             bottleneck_scenario: None,
+            fault_pair: None,
             settings: Settings {
                 election_ticks: *rng.pick(&[10, 10, 5]),
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),

@@ -156,6 +156,11 @@ pub fn run(seed: u64, options: &Options) -> Report {
     {
         report.append_with_counts(scenario.run(seed, options));
     }
+    if let Some(pair) = crate::fault_pairs::Pair::of_seed(seed)
+        && report.violations.is_empty()
+    {
+        report.append_with_counts(pair.run(seed, options));
+    }
     report
 }
 
@@ -254,6 +259,8 @@ impl World {
             self.run_disaster_recovery();
         } else if let Some(scenario) = self.plan.bottleneck_scenario {
             self.check_bottleneck(scenario);
+        } else if let Some(pair) = self.plan.fault_pair {
+            self.check_fault_pair(pair);
         } else {
             self.open_planned_black_hole();
             self.run_until(self.plan.fault_phase_duration);

@@ -28,7 +28,11 @@ impl World {
         self.nodes.iter().position(|node| node.identity.metadata == ids)
     }
 
-    pub(crate) fn send(&mut self, from: usize, message: Message) {
+    pub(crate) fn send(&mut self, from: usize, mut message: Message) {
+        if self.nodes[from].simulates_etcd && message.msg_type == raft::MessageType::HeartbeatResp {
+            // etcd does not say whether it is fit to lead.
+            message.index = 0;
+        }
         let kind = message.msg_type as u64;
         self.trace.add(
             self.now,

@@ -3,6 +3,7 @@
 mod bottlenecks;
 mod catch_up;
 mod crash;
+mod fault_pairs;
 mod features;
 mod healing;
 mod operator_errors;
