@@ -33,6 +33,7 @@ mod lock;
 mod lookup;
 mod names;
 mod proto;
+mod purge;
 mod reading;
 mod record;
 mod replay;
@@ -47,10 +48,11 @@ pub use lookup::{Bookmark, Excerpt, Lookup};
 pub use names::exists;
 pub use platform::{Disk, OsDisk};
 #[doc(hidden)]
+pub use purge::purge_while;
+pub use purge::{purge, purge_oldest};
+#[doc(hidden)]
 pub use reading::Reading;
 pub use record::{Metadata, SnapshotRecord};
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
 pub use survey::Survey;
-#[doc(hidden)]
-pub use writer::purge_while;
-pub use writer::{Options, PREPARED_NAMES, SEGMENT_BYTES, Wal, purge, purge_oldest};
+pub use writer::{Options, PREPARED_NAMES, SEGMENT_BYTES, Wal};

@@ -2,7 +2,6 @@
 
 mod rewrite;
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use known_bugs::known_bug;
@@ -368,9 +367,9 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Releases the locks of the segments that are not needed to open the WAL at `index`, so that
-    /// [`purge`] may remove them. The last segment that begins before `index` stays locked. If the
-    /// durable commit index is below the last recorded snapshot, a restart would ignore that
-    /// snapshot, so the release is deferred to the fsync that commits it.
+    /// [`purge`](crate::purge) may remove them. The last segment that begins before `index` stays
+    /// locked. If the durable commit index is below the last recorded snapshot, a restart would
+    /// ignore that snapshot, so the release is deferred to the fsync that commits it.
     pub fn release(&mut self, index: u64) {
         if self.uncommitted_snapshot.is_some() {
             self.pending_release = Some(index);
@@ -629,82 +628,4 @@ fn copy_file<D: Disk>(
         offset += read as u64;
     }
     copy.sync_data().context("sync", to)
-}
-
-/// Removes the oldest segments until `keep` are left, or one is still locked by its [`Wal`]. Of the
-/// copies of torn segments, the newest `keep` stay, and at least one. Returns the names removed.
-///
-/// DIFF(etcd): etcd never removes such a copy.
-///
-/// # Errors
-/// If the disk fails.
-pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, Error> {
-    purge_while(disk, dir, keep, |_, _| true)
-}
-
-/// Like [`purge`], but also stops at a segment for which `may_remove` returns false. It gets the
-/// indexes for which a [`Lookup`](crate::Lookup) begins at that segment, and the number of segments
-/// beyond `keep`.
-///
-/// # Errors
-/// If the disk fails.
-pub fn purge_while<D: Disk>(
-    disk: &D,
-    dir: &Path,
-    keep: usize,
-    mut may_remove: impl FnMut(Range<u64>, usize) -> bool,
-) -> Result<Vec<String>, Error> {
-    let names = disk.list(dir).context("list", dir)?;
-    let segments: Vec<String> =
-        names.iter().filter(|name| name.ends_with(".wal")).cloned().collect();
-    let first_indexes: Vec<u64> = segments
-        .iter()
-        .map(|name| SegmentName::parse(name).map_or(u64::MAX, |name| name.index))
-        .collect();
-    let excess = segments.len().saturating_sub(keep);
-    let mut removed = Vec::new();
-    for (position, name) in segments.into_iter().take(excess).enumerate() {
-        let end = first_indexes[position + 1..].iter().copied().min().unwrap_or(u64::MAX);
-        let is_allowed = || may_remove(first_indexes[position]..end, excess - position);
-        if !remove_released(disk, &dir.join(&name), is_allowed)? {
-            break;
-        }
-        removed.push(name);
-    }
-    let broken_copies = names.into_iter().filter(|name| name.ends_with(".wal.broken"));
-    for name in broken_copies.rev().skip(keep.max(1)) {
-        let path = dir.join(&name);
-        disk.remove(&path).context("remove", &path)?;
-        removed.push(name);
-    }
-    Ok(removed)
-}
-
-/// Removes the oldest segment, unless it is locked or a restart from the snapshot at the index
-/// `snapshot_index` ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike
-/// [`purge`], this is safe after the WAL was closed.
-///
-/// # Errors
-/// If the disk fails.
-pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, snapshot_index: u64) -> Result<bool, Error> {
-    match names::segments(disk, dir)?[..] {
-        [oldest, next, ..] if next.index < snapshot_index => {
-            remove_released(disk, &dir.join(oldest.to_string()), || true)
-        }
-        _ => Ok(false),
-    }
-}
-
-/// Removes a segment if it is not locked and `is_allowed` agrees. Returns whether it did.
-fn remove_released<D: Disk>(
-    disk: &D,
-    path: &Path,
-    is_allowed: impl FnOnce() -> bool,
-) -> Result<bool, Error> {
-    let file = disk.open(path, Open::ReadWrite).context("open", path)?;
-    let is_removable = file.try_lock().context("lock", path)? && is_allowed();
-    if is_removable {
-        disk.remove(path).context("remove", path)?;
-    }
-    Ok(is_removable)
 }
