@@ -120,7 +120,7 @@ async fn promote_id(
     };
     let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
     let (reply, receiver) = oneshot::channel();
-    shared.owner.request_from(Request::Promote { id, token, reply }, caller.clone());
+    shared.owner.request(Request::Promote { id, token, caller: caller.clone(), reply });
     match await_reply(receiver).await? {
         Ok(members) => Ok(json(members + "\n")),
         Err(rejection) => {

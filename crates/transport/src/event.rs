@@ -43,12 +43,6 @@ pub trait Owner: Send + Sync + 'static {
     /// member gets an error.
     fn request(&self, request: Request);
 
-    /// Like [`Owner::request`], for a request that changes the cluster. An owner that records who
-    /// has requested changes implements this.
-    fn request_from(&self, request: Request, _caller: Caller) {
-        self.request(request);
-    }
-
     /// Whether the append stream from the member `from` pauses now. This is called between two
     /// messages, after every few hundred kilobytes. A paused stream is not read until
     /// [`Transport::resume_appends`](crate::Transport::resume_appends) or
@@ -176,6 +170,8 @@ pub enum Request {
         id: u64,
         /// The token of the requesting client, if it had one.
         token: Option<String>,
+        /// Who has sent the request.
+        caller: Caller,
         /// All members as a JSON array.
         reply: oneshot::Sender<Result<String, Refusal>>,
     },

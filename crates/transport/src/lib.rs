@@ -78,7 +78,7 @@ pub use non_member::{Declined, decline_or_donate};
 pub use pipeline::PIPELINE_MESSAGES_MAX;
 pub use repair_source::{Donor, Download};
 pub use secure::Tls;
-pub use snapshot::{OutSnapshot, SnapshotDb};
+pub use snapshot::SnapshotDb;
 pub use stream_writer::STREAM_MESSAGES_MAX;
 pub use transport::Transport;
 pub use url::PeerUrl;

@@ -16,7 +16,7 @@ use raft::Message;
 use tracing::info;
 use wal::snap::{DbFile, Snapshotter};
 
-pub use self::send::{OutSnapshot, SnapshotDb};
+pub use self::send::SnapshotDb;
 
 pub(crate) const PATH: &str = api::http::PeerEndpoint::Snapshot.path();
 /// How many chunks of a database may wait for the socket or the disk.

@@ -30,7 +30,7 @@ use crate::shared::{Members, Shared};
 use crate::snapshot::resume::LatestTransfer;
 use crate::snapshot::send::{self, OutgoingSnapshot};
 use crate::snapshot::thread::SnapshotThread;
-use crate::snapshot::{OutSnapshot, SnapshotDb, SnapshotDir};
+use crate::snapshot::{SnapshotDb, SnapshotDir};
 use crate::stream_reader::pause::Resume;
 use crate::url::PeerUrl;
 
@@ -141,17 +141,10 @@ impl Transport {
     }
 
     /// Sends a snapshot with its database. [`Event::Snapshot`] reports the result.
-    pub fn send_snapshot(&self, snapshot: OutSnapshot) {
-        self.start_sending(snapshot.into());
-    }
-
-    /// Like [`Transport::send_snapshot`], but after a broken connection the transfer continues
-    /// where it stopped, if the receiver supports that. `message` is the `MsgSnap`.
-    pub fn send_resumable_snapshot(&self, message: Message, db: impl SnapshotDb) {
-        self.start_sending(OutgoingSnapshot::resumable(message, Box::new(db)));
-    }
-
-    fn start_sending(&self, snapshot: OutgoingSnapshot) {
+    /// `message` is the `MsgSnap`. After a broken connection the transfer continues where it
+    /// stopped, if the receiver supports that.
+    pub fn send_snapshot(&self, message: Message, db: impl SnapshotDb) {
+        let snapshot = OutgoingSnapshot::new(message, Box::new(db));
         let to = snapshot.message.to;
         let Some(peer) = self.shared.peer(to) else {
             self.shared.report(Event::Snapshot { to, status: SnapshotStatus::Failure });

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::net::TcpListener;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -19,8 +20,8 @@ use raft::{
     SnapshotStatus, StateType,
 };
 use transport::{
-    Call, Config, DEFAULT_IO_TIMEOUT, Event, Metrics, MinThroughput, OutSnapshot, Owner, PeerUrl,
-    Request, Socket, Transport, Versions,
+    Call, Config, DEFAULT_IO_TIMEOUT, Event, Metrics, MinThroughput, Owner, PeerUrl, Request,
+    SnapshotDb, Socket, Transport, Versions,
 };
 use wal::snap::{Snapshotter, db_name};
 
@@ -28,6 +29,19 @@ const TICK: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// The length of the hash that etcdctl appends to a saved database.
 const SNAPSHOT_HASH: usize = 32;
+
+/// The database that a snapshot sends.
+struct DbFile(File);
+
+impl SnapshotDb for DbFile {
+    fn size(&self) -> u64 {
+        self.0.metadata().map_or(0, |metadata| metadata.len())
+    }
+
+    fn read_at(&mut self, buf: &mut [u8], offset: u64) -> std::io::Result<usize> {
+        self.0.read_at(buf, offset)
+    }
+}
 /// The election timeout is longer than etcd's, so that etcd campaigns first.
 const ELECTION_TICKS: u32 = 50;
 
@@ -304,8 +318,7 @@ impl RaftMember {
             return Ok(());
         }
         let db = File::open(&self.db).map_err(|e| format!("{}: {e}", self.db.display()))?;
-        let db_bytes = db.metadata().map_or(0, |metadata| metadata.len());
-        self.transport.send_snapshot(OutSnapshot { message, db: Box::new(db), db_bytes });
+        self.transport.send_snapshot(message, DbFile(db));
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use transport::{Caller, HashKv, LeaseRefusal, LeaseTtl, Request, Versions};
+use transport::{HashKv, LeaseRefusal, LeaseTtl, Request, Versions};
 
 use super::forwarder;
 use super::promotion_log::PromotionLogEntry;
@@ -13,7 +13,7 @@ use super::requests::PeerRequests;
 
 impl PeerRequests {
     /// Handles a peer's request.
-    pub(crate) async fn handle(self: Arc<Self>, request: Request, caller: Caller) {
+    pub(crate) async fn handle(self: Arc<Self>, request: Request) {
         match request {
             Request::Members { reply } => send(reply, self.state.cluster().to_page()),
             Request::Version { reply } => {
@@ -21,7 +21,7 @@ impl PeerRequests {
                 let storage = self.state.storage_version.read().clone();
                 send(reply, Versions { cluster, storage });
             }
-            Request::Promote { id, token, reply } => {
+            Request::Promote { id, token, caller, reply } => {
                 let log_entry = PromotionLogEntry::start(&self, id, &caller, token.as_deref());
                 let result = forwarder::promote(id, token, self.timeout, &self).await;
                 log_entry.finish(result.as_ref().map(drop).map_err(|error| *error));

@@ -19,7 +19,7 @@ pub(crate) fn send(
         metrics: Arc::clone(metrics),
         opened_at: Instant::now(),
     };
-    transport.send_resumable_snapshot(message, db);
+    transport.send_snapshot(message, db);
 }
 
 /// The whole file of a database as a transaction sees it.

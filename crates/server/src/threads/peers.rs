@@ -12,7 +12,7 @@ use replica::origin::Origin;
 use rpc::{AccessLog, ForwardedRequest, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
-use transport::{Caller, Donor, MinThroughput, Owner, Request, Tls, Transport};
+use transport::{Donor, MinThroughput, Owner, Request, Tls, Transport};
 use wal::snap::Snapshotter;
 
 use crate::LaunchError;
@@ -278,11 +278,7 @@ impl Owner for EventReceiver {
     }
 
     fn request(&self, request: Request) {
-        self.request_from(request, Caller::default());
-    }
-
-    fn request_from(&self, request: Request, caller: Caller) {
         // The transport calls this on its own runtime.
-        tokio::spawn(Arc::clone(&self.requests).handle(request, caller));
+        tokio::spawn(Arc::clone(&self.requests).handle(request));
     }
 }

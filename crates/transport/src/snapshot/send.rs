@@ -1,6 +1,6 @@
 //! Sends a snapshot, and the database that belongs to it.
 
-use std::io::{self, Read};
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,24 +27,7 @@ use crate::url::PeerUrl;
 /// How long the receiver may read nothing before the transfer is aborted. etcd waits forever.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A snapshot to be sent.
-pub struct OutSnapshot {
-    /// `MsgSnap`, with the membership as data.
-    pub message: Message,
-    /// The database. It is read on a thread that may block.
-    pub db: Box<dyn Read + Send>,
-    /// The size of `db` in bytes, for the log and the metrics.
-    pub db_bytes: u64,
-}
-
-impl std::fmt::Debug for OutSnapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OutSnapshot").field("message", &self.message).finish_non_exhaustive()
-    }
-}
-
-/// The database of a snapshot that can be read from any position, so that a transfer can be
-/// resumed.
+/// The database of a snapshot. It can be read from any position, so that a transfer can be resumed.
 pub trait SnapshotDb: Send + 'static {
     /// The size in bytes.
     fn size(&self) -> u64;
@@ -60,32 +43,13 @@ pub trait SnapshotDb: Send + 'static {
 /// A snapshot that is being sent.
 pub(crate) struct OutgoingSnapshot {
     pub(crate) message: Message,
-    db_bytes: u64,
-    db: Source,
-}
-
-enum Source {
-    Sequential(Box<dyn Read + Send>),
-    Resumable(Box<dyn SnapshotDb>, Transfer),
-}
-
-impl From<OutSnapshot> for OutgoingSnapshot {
-    fn from(OutSnapshot { message, db, db_bytes }: OutSnapshot) -> Self {
-        Self { message, db_bytes, db: Source::Sequential(db) }
-    }
+    db: Box<dyn SnapshotDb>,
+    transfer: Transfer,
 }
 
 impl OutgoingSnapshot {
-    pub(crate) fn resumable(message: Message, db: Box<dyn SnapshotDb>) -> Self {
-        let db_bytes = db.size();
-        Self { message, db_bytes, db: Source::Resumable(db, Transfer::new(db_bytes)) }
-    }
-
-    fn transfer(&self) -> Option<Transfer> {
-        match self.db {
-            Source::Sequential(_) => None,
-            Source::Resumable(_, transfer) => Some(transfer),
-        }
+    pub(crate) fn new(message: Message, db: Box<dyn SnapshotDb>) -> Self {
+        Self { message, transfer: Transfer::new(db.size()), db }
     }
 
     /// Passes on the message and then the database from `offset` on, until its end or until the
@@ -95,7 +59,8 @@ impl OutgoingSnapshot {
         mut offset: u64,
         chunks: &mpsc::Sender<io::Result<Bytes>>,
     ) -> Option<Self> {
-        let mut progress = Progress::new("sending", self.message.to, Some(self.db_bytes), offset);
+        let mut progress =
+            Progress::new("sending", self.message.to, Some(self.transfer.size), offset);
         let mut chunk = Vec::new();
         MessageEncoder::encode(&self.message, &mut chunk);
         while !chunk.is_empty() && chunks.blocking_send(Ok(chunk.into())).is_ok() {
@@ -109,10 +74,7 @@ impl OutgoingSnapshot {
     fn read_chunk(&mut self, offset: u64) -> io::Result<Vec<u8>> {
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
-            let read = match &mut self.db {
-                Source::Sequential(db) => db.read(&mut chunk),
-                Source::Resumable(db, _) => db.read_at(&mut chunk, offset),
-            };
+            let read = self.db.read_at(&mut chunk, offset);
             if !read.as_ref().is_err_and(|err| err.kind() == io::ErrorKind::Interrupted) {
                 chunk.truncate(read?);
                 return Ok(chunk);
@@ -126,7 +88,7 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: OutgoingSnapshot) -> Snapsho
     let started_at = Instant::now();
     let index = index_of(&snapshot.message);
     let to = hex(peer.id);
-    let bytes = snapshot.db_bytes + snapshot.message.encoded_len() as u64;
+    let bytes = snapshot.transfer.size + snapshot.message.encoded_len() as u64;
     let size = gotext::size(bytes);
     info!(
         "snapshot-index" = index,
@@ -181,7 +143,7 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: OutgoingSnapshot) -> Snapsho
 /// Posts the snapshot, and after each broken connection the rest of it, for as long as that makes
 /// progress.
 async fn post_and_resume(peer: &Peer, mut snapshot: OutgoingSnapshot) -> Result<(), PostError> {
-    let transfer = snapshot.transfer();
+    let transfer = snapshot.transfer;
     let mut offset = None;
     let mut stalled_since = None;
     loop {
@@ -203,7 +165,6 @@ async fn post_and_resume(peer: &Peer, mut snapshot: OutgoingSnapshot) -> Result<
         if !may_be_resumable {
             return Err(err);
         }
-        let Some(transfer) = transfer else { return Err(err) };
         let Ok(Some(returned_snapshot)) = read_task.await else { return Err(err) };
         let since = *stalled_since.get_or_insert_with(Instant::now);
         let Some(resume_offset) = resume::find_offset(peer, transfer, since).await else {
@@ -228,14 +189,14 @@ async fn post_and_resume(peer: &Peer, mut snapshot: OutgoingSnapshot) -> Result<
 async fn post(
     peer: &Peer,
     url: &PeerUrl,
-    transfer: Option<Transfer>,
+    transfer: Transfer,
     offset: Option<u64>,
     body: OutBody,
 ) -> Result<(), PostError> {
     let config = peer.config();
     let path = if offset.is_some() { resume::PATH } else { PATH };
     let mut request = post_request(peer.shared(), path, "application/octet-stream", body)?;
-    request.headers_mut().extend(transfer.into_iter().flat_map(Transfer::headers));
+    request.headers_mut().extend(transfer.headers());
     request.headers_mut().extend(offset.map(|offset| (resume::OFFSET, offset.into())));
     let opening =
         ClientConnection::open(url, config.tls.as_ref(), config.dial_timeout, WRITE_TIMEOUT);

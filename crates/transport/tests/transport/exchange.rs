@@ -21,9 +21,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{Entry, Message, MessageType, SnapshotStatus};
 use testkit::{PATIENCE, eventually};
-use transport::{Event, MinThroughput, OutSnapshot};
+use transport::{Event, MinThroughput, SnapshotDb};
 
-use self::node::{CLUSTER, Node, database, listen, message, outgoing, pair, read, snapshot};
+use self::node::{CLUSTER, InMemory, Node, database, listen, message, pair, read, snapshot};
 
 #[test]
 fn all_kinds_of_messages_arrive_in_order() {
@@ -90,7 +90,7 @@ fn a_snapshot_arrives_with_its_database() {
     let (one, two) = pair();
     let db = database(3_000_000);
     let message = snapshot(1, 2, 0x1234);
-    one.transport.send_snapshot(outgoing(&message, &db));
+    one.transport.send_snapshot(message.clone(), InMemory(db.clone()));
     assert_eq!(two.wait_message(), message);
     // The database is complete before Raft gets the message.
     assert_eq!(read(&two.disk, "/member/snap/0000000000001234.snap.db"), db);
@@ -104,31 +104,30 @@ fn a_snapshot_arrives_with_its_database() {
 }
 
 /// A database that can't be read to its end.
-struct FailingReader(usize);
+struct FailingDb(InMemory);
 
-impl Read for FailingReader {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        if self.0 == 0 {
-            return Err(std::io::Error::other("the disk has failed"));
+impl SnapshotDb for FailingDb {
+    fn size(&self) -> u64 {
+        2 * self.0.size()
+    }
+
+    fn read_at(&mut self, into: &mut [u8], offset: u64) -> std::io::Result<usize> {
+        match self.0.read_at(into, offset)? {
+            0 => Err(std::io::Error::other("the disk has failed")),
+            read => Ok(read),
         }
-        self.0 -= 1;
-        let part = database(buffer.len());
-        buffer.copy_from_slice(&part);
-        Ok(part.len())
     }
 }
 
 #[test]
 fn a_broken_snapshot_leaves_nothing() {
     let (one, two) = pair();
-    let send = |db: Box<dyn Read + Send>, to| {
-        one.transport.send_snapshot(OutSnapshot { message: snapshot(1, to, 7), db, db_bytes: 0 });
-        one.wait_snapshot()
-    };
-    assert_eq!(send(Box::new(FailingReader(5)), 2), SnapshotStatus::Failure);
-    assert_eq!(send(Box::new(std::io::Cursor::new(vec![1; 9000])), 2), SnapshotStatus::Failure);
-    assert_eq!(send(Box::new(std::io::empty()), 2), SnapshotStatus::Failure);
-    assert_eq!(send(Box::new(std::io::empty()), 99), SnapshotStatus::Failure);
+    one.transport.send_snapshot(snapshot(1, 2, 7), FailingDb(InMemory(database(1_500_000))));
+    assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);
+    for (db, to) in [(vec![1; 9000], 2), (Vec::new(), 2), (Vec::new(), 99)] {
+        one.transport.send_snapshot(snapshot(1, to, 7), InMemory(db));
+        assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);
+    }
     // The vote is the first message to arrive, so none of the snapshots has.
     one.transport.send([message(MessageType::Vote, 1, 2)]);
     assert_eq!(two.wait_message().msg_type, MessageType::Vote);
@@ -221,7 +220,7 @@ fn messages_that_overflow_a_queue_are_dropped_and_reported() {
 fn an_owner_with_a_full_queue_gets_the_snapshot_event_later() {
     let one = Node::start(1);
     one.owner.is_full.store(true, Ordering::Relaxed);
-    one.transport.send_snapshot(outgoing(&snapshot(1, 2, 7), &[]));
+    one.transport.send_snapshot(snapshot(1, 2, 7), InMemory(Vec::new()));
     one.owner.is_full.store(false, Ordering::Relaxed);
     one.wait("the status", |event| matches!(event, Event::Snapshot { to: 2, .. }).then_some(()));
 }

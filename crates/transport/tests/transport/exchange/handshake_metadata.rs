@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use raft::{Message, MessageType, SnapshotStatus};
 use testkit::eventually;
 
-use super::node::{Node, database, message, outgoing, pair, snapshot};
+use super::node::{InMemory, Node, database, message, pair, snapshot};
 
 fn set_metadata(node: &Node, text: &'static str) {
     *node.owner.introduction.lock() = text.into();
@@ -48,7 +48,7 @@ fn the_pipeline_has_the_introduction_in_each_request() {
 fn the_receiver_of_a_snapshot_learns_the_introduction_of_its_sender() {
     let (one, two) = pair();
     [&one, &two].into_iter().for_each(|node| set_metadata(node, "ours"));
-    one.transport.send_snapshot(outgoing(&snapshot(1, 2, 9), &database(1000)));
+    one.transport.send_snapshot(snapshot(1, 2, 9), InMemory(database(1000)));
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Finish);
     assert_eq!(*two.owner.expected.lock(), b"ours");
 }
@@ -57,7 +57,7 @@ fn the_receiver_of_a_snapshot_learns_the_introduction_of_its_sender() {
 fn a_rejected_snapshot_leaves_no_database() {
     let (one, two) = pair();
     set_metadata(&one, "theirs");
-    one.transport.send_snapshot(outgoing(&snapshot(1, 2, 9), &database(1000)));
+    one.transport.send_snapshot(snapshot(1, 2, 9), InMemory(database(1000)));
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);
     two.wait_files(&[]);
     two.wait_no_message();

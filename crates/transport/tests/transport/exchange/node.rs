@@ -1,6 +1,6 @@
 //! A transport with a peer port for the tests, its owner, and things to send.
 
-use std::io::{Cursor, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use raft::{Message, MessageType, Snapshot, SnapshotMetadata, SnapshotStatus};
 use testkit::{PATIENCE, Port, eventually};
 use tokio::sync::oneshot;
 use transport::{
-    Config, Event, HashKv, LeaseRefusal, LeaseTtl, Metrics, MinThroughput, OutSnapshot, Owner,
-    Refusal, Request, Socket, Transport, Versions,
+    Config, Event, HashKv, LeaseRefusal, LeaseTtl, Metrics, MinThroughput, Owner, Refusal, Request,
+    SnapshotDb, Socket, Transport, Versions,
 };
 use wal::snap::Snapshotter;
 
@@ -77,7 +77,7 @@ impl Owner for Recorder {
                 let cluster = Some("3.7.0".to_owned());
                 drop(reply.send(Versions { cluster, storage: None }));
             }
-            Request::Promote { id: 7, token, reply } => {
+            Request::Promote { id: 7, token, reply, .. } => {
                 drop(reply.send(Ok(format!("[{}]", token.unwrap_or_default()))));
             }
             Request::Promote { reply, .. } => {
@@ -358,11 +358,17 @@ pub(crate) fn snapshot(from: u64, to: u64, index: u64) -> Message {
     Message { term: 2, snapshot, ..message(MessageType::Snap, from, to) }
 }
 
-/// A snapshot to be sent, with this database.
-pub(crate) fn outgoing(message: &Message, db: &[u8]) -> OutSnapshot {
-    let db_bytes = db.len() as u64;
-    let db = Box::new(Cursor::new(db.to_vec()));
-    OutSnapshot { message: message.clone(), db, db_bytes }
+/// The database of a snapshot.
+pub(crate) struct InMemory(pub(crate) Vec<u8>);
+
+impl SnapshotDb for InMemory {
+    fn size(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        (&self.0[offset as usize..]).read(into)
+    }
 }
 
 pub(crate) fn read(disk: &MemDisk, path: &str) -> Vec<u8> {

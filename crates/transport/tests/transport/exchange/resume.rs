@@ -8,30 +8,17 @@ use std::thread;
 
 use platform::{Disk, File, Open};
 use raft::SnapshotStatus;
-use transport::SnapshotDb;
 use transport::codec::MessageEncoder;
 
-use super::node::{Node, VALID_HEADERS, database, listen, read, snapshot};
+use super::node::{InMemory, Node, VALID_HEADERS, database, listen, read, snapshot};
 
 const SAVED: &str = "0000000000000007.snap.db";
-
-struct InMemory(Vec<u8>);
-
-impl SnapshotDb for InMemory {
-    fn size(&self) -> u64 {
-        self.0.len() as u64
-    }
-
-    fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize> {
-        (&self.0[offset as usize..]).read(into)
-    }
-}
 
 /// A member that sends `db` to member 2 at `url`.
 fn sender(url: String, db: &[u8]) -> Node {
     let one = Node::start(1);
     one.transport.add_peer(2, &[url]).expect("a URL");
-    one.transport.send_resumable_snapshot(snapshot(1, 2, 7), InMemory(db.to_vec()));
+    one.transport.send_snapshot(snapshot(1, 2, 7), InMemory(db.to_vec()));
     one
 }
 
@@ -82,7 +69,8 @@ fn peer_without_resuming() -> (String, Receiver<String>) {
 /// A request that the test makes itself.
 #[derive(Clone, Copy)]
 struct Post<'a> {
-    id: u64,
+    /// The ID of the transfer. etcd sends neither an ID nor a size.
+    id: Option<u64>,
     size: usize,
     index: u64,
     offset: Option<usize>,
@@ -93,7 +81,7 @@ struct Post<'a> {
 
 impl<'a> Post<'a> {
     fn whole(db: &'a [u8]) -> Self {
-        Self { id: 1, size: db.len(), index: 7, offset: None, bytes: db, breaks: false }
+        Self { id: Some(1), size: db.len(), index: 7, offset: None, bytes: db, breaks: false }
     }
 
     /// Sends the request and returns the response.
@@ -105,12 +93,12 @@ impl<'a> Post<'a> {
             Some(offset) => format!("/resume HTTP/1.1\r\nX-Snapshot-Offset: {offset}"),
             None => " HTTP/1.1".to_owned(),
         };
-        let id = self.id;
-        let size = self.size;
+        let headers = |id| format!("X-Snapshot-Id: {id}\r\nX-Snapshot-Size: {}\r\n", self.size);
+        let transfer = self.id.map(headers).unwrap_or_default();
         let len = body.len() + usize::from(self.breaks);
         let head = format!(
             "POST /raft/snapshot{line}\r\nHost: x\r\nConnection: close\r\nContent-Length: {len}\r\n\
-             X-Snapshot-Id: {id}\r\nX-Snapshot-Size: {size}\r\n{VALID_HEADERS}\r\n"
+             {transfer}{VALID_HEADERS}\r\n"
         );
         let mut stream = node.connect();
         stream.write_all(&[head.as_bytes(), &body].concat()).expect("a request");
@@ -142,6 +130,14 @@ fn a_peer_that_cannot_resume_never_gets_the_rest_of_a_database() {
 }
 
 #[test]
+fn a_snapshot_of_a_peer_that_cannot_resume_arrives() {
+    let two = Node::start(2);
+    let db = database(3000);
+    assert!(Post { id: None, ..Post::whole(&db) }.send(&two).starts_with("HTTP/1.1 204"));
+    assert_saved(&two, &db);
+}
+
+#[test]
 fn only_the_same_transfer_continues_a_file() {
     let two = Node::start(2);
     let db = database(3000);
@@ -149,7 +145,7 @@ fn only_the_same_transfer_continues_a_file() {
     let rest = Post { bytes: &db[1000..], offset: Some(1000), ..Post::whole(&db) };
     let other = Post { bytes: &[0; 2000], ..rest };
     for post in [
-        Post { id: 2, ..other },
+        Post { id: Some(2), ..other },
         Post { index: 8, ..other },
         Post { size: 3001, ..other },
         Post { offset: Some(999), ..other },
@@ -167,7 +163,9 @@ fn a_new_snapshot_removes_the_partial_file_and_must_have_its_announced_size() {
     Post { bytes: &db[..1000], breaks: true, ..Post::whole(&db) }.send(&two);
     two.wait_files(&["tmp0"]);
     for size in [2999, 3001] {
-        assert!(Post { id: 2, size, ..Post::whole(&db) }.send(&two).contains("announced size"));
+        assert!(
+            Post { id: Some(2), size, ..Post::whole(&db) }.send(&two).contains("announced size")
+        );
         two.wait_files(&[]);
     }
     two.wait_no_message();

@@ -10,7 +10,7 @@ use transport::MinThroughput;
 use transport::codec::MessageEncoder;
 
 use super::node::{
-    CLUSTER, NEVER, Node, VALID_HEADERS, database, join, listen, message, outgoing, snapshot,
+    CLUSTER, InMemory, NEVER, Node, VALID_HEADERS, database, join, listen, message, snapshot,
 };
 
 /// Sends a request, and then its body byte by byte until there is a response, which it returns.
@@ -60,7 +60,7 @@ fn a_trickling_request_times_out() {
     // Meanwhile, a fast snapshot is received.
     let fast = snapshot(1, 2, 0x1234);
     let db = database(300_000);
-    one.transport.send_snapshot(outgoing(&fast, &db));
+    one.transport.send_snapshot(fast.clone(), InMemory(db));
     assert_eq!(two.wait_message(), fast);
     let responses = slow.map(|slow| slow.join().expect("an answer"));
     for (response, parts) in responses.iter().zip([
@@ -88,6 +88,11 @@ fn a_trickling_response_times_out() {
             thread::spawn(move || {
                 let mut head = [0; 2048];
                 let _ = connection.read(&mut head);
+                // Like etcd, this peer does not resume transfers.
+                if String::from_utf8_lossy(&head).contains("/raft/snapshot/resume") {
+                    let _ = connection.write_all(b"HTTP/1.1 404 \r\nContent-Length: 0\r\n\r\n");
+                    return;
+                }
                 let mut part = b"HTTP/1.1 500 \r\nContent-Length: 1000000\r\n\r\n".as_slice();
                 while connection.write_all(part).is_ok() {
                     part = b"x";
@@ -99,6 +104,6 @@ fn a_trickling_response_times_out() {
     let pace = MinThroughput { bytes: 16, window: Duration::from_millis(500) };
     let one = Node::start_with(1, CLUSTER, NEVER, pace);
     one.transport.add_peer(2, &[url]).expect("a URL");
-    one.transport.send_snapshot(outgoing(&snapshot(1, 2, 7), &[]));
+    one.transport.send_snapshot(snapshot(1, 2, 7), InMemory(Vec::new()));
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);
 }
