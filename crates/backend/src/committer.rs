@@ -180,14 +180,12 @@ impl<D: Disk> Committer<D> {
     }
 
     /// See [`bolt::Db::free_pages`].
-    #[doc(hidden)]
     #[must_use]
     pub fn free_pages(&self) -> Option<bolt::FreePages> {
         self.db.free_pages()
     }
 
     /// See [`bolt::Db::set_free_pages`].
-    #[doc(hidden)]
     pub fn set_free_pages(&mut self, free_pages: &bolt::FreePages) {
         self.db.set_free_pages(free_pages);
     }

@@ -39,19 +39,13 @@ struct Checker<'a> {
 /// bytes are.
 #[must_use]
 pub fn check(tx: &ReadTx) -> Vec<Corruption> {
-    check_scope(tx, Scope::File)
+    check_scope(tx, Scope::File, || {})
 }
 
-/// Like [`check`], for a part of the database.
+/// Like [`check`], for a part of the database. It calls `before_page` for each page of the tree,
+/// where a caller can bound its memory with [`ReadTx::release_pages`].
 #[must_use]
-pub fn check_scope(tx: &ReadTx, scope: Scope) -> Vec<Corruption> {
-    check_with(tx, scope, || {})
-}
-
-/// Like [`check_scope`], and calls `before_page` for each page of the tree. A caller can bound its
-/// memory there, with [`ReadTx::release_pages`].
-#[must_use]
-pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> Vec<Corruption> {
+pub fn check_scope(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> Vec<Corruption> {
     let pages = tx.pages();
     let meta = &pages.meta;
     let page = match scope {

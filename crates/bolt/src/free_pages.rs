@@ -17,7 +17,6 @@ type Fingerprint = [u64; 5];
 impl ReadTx {
     /// The fingerprint of this commit. Returns `None` if the file has no checksums, or if bbolt has
     /// stored a freelist in it.
-    #[doc(hidden)]
     #[must_use]
     pub fn fingerprint(&self) -> Option<Fingerprint> {
         let meta = &self.pages().meta;

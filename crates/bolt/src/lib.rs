@@ -68,7 +68,7 @@ pub mod surgery;
 mod walk;
 mod write;
 
-pub use check::{Scope, check, check_scope, check_with};
+pub use check::{Scope, check, check_scope};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
 pub use db::{Db, Options, open_for_repair, open_locked, open_read_only, read_file};

@@ -171,14 +171,6 @@ impl Cluster {
         &self.downgrade
     }
 
-    /// Whether a server of this version may be in the cluster; the error message is etcd's.
-    ///
-    /// # Errors
-    /// If the cluster is at a later version than the server.
-    pub fn verify_server_version(&self, server: Version) -> Result<(), &'static str> {
-        self.version.map_or(Ok(()), |version| version.verify_server(server))
-    }
-
     /// The members as Raft's configuration. etcd makes no joint changes, so there is only this one
     /// configuration.
     pub fn conf_state(&self) -> ConfState {

@@ -93,7 +93,7 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
             server::Url::parse_list(value).map(drop)
         }
         Kind::Text | Kind::List | Kind::Names => Ok(()),
-        Kind::Bool => server::parse_bool(value).map(drop).ok_or_else(|| "parse error".to_owned()),
+        Kind::Bool => gotext::parse_bool(value).map(drop).map_err(|_| "parse error".to_owned()),
         Kind::Int => number::<i64>(value).map(drop),
         Kind::Uint => unsigned(value).map(drop),
         // etcd has its own type for these flags, with the errors of `strconv`.

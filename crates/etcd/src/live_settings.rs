@@ -10,8 +10,8 @@ use std::thread;
 
 use platform::fs;
 use rpc::{
-    SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsCall, SettingsRefusal,
-    SettingsReply, SettingsRights,
+    SettingChange, SettingValue, SettingsAction, SettingsCall, SettingsRefusal, SettingsReply,
+    SettingsRights,
 };
 use server::Config;
 use server::settings::Reconfigurer;
@@ -67,16 +67,16 @@ impl LiveSettings {
     fn handle_request(&mut self, call: SettingsCall) {
         let SettingsCall { action, requester, force, rights, answer: responder } = call;
         let result = match &action {
-            SettingsAction::List => Ok(self.list().into()),
+            SettingsAction::List => Ok(self.list()),
             SettingsAction::Set(requested) => {
                 let permissions = ChangePermissions { rights: Some(rights), force };
                 self.change(requested, permissions, Vec::new())
             }
             SettingsAction::Reload => self.reload(force),
         };
-        match result.as_ref().map(|reply| &reply.answer) {
-            Ok(SettingsAnswer::List { .. }) => {}
-            Ok(SettingsAnswer::Changed { changed, .. }) => {
+        match &result {
+            Ok(SettingsReply::List { .. }) => {}
+            Ok(SettingsReply::Changed { changed, .. }) => {
                 let changed = changed.iter().map(|change| format!("{}={}", change.name, change.to));
                 self.member.record(&requester, &changed.collect::<Vec<_>>(), None);
             }
@@ -97,7 +97,7 @@ impl LiveSettings {
         }
     }
 
-    fn list(&self) -> SettingsAnswer {
+    fn list(&self) -> SettingsReply {
         let value = |setting: &Declaration| {
             let value = match self.member.config().quota() {
                 // The setting's value 0 stands for the default.
@@ -106,7 +106,7 @@ impl LiveSettings {
             };
             SettingValue { name: setting.name, value }
         };
-        SettingsAnswer::List {
+        SettingsReply::List {
             settings: settings::changeable().into_iter().map(value).collect(),
             need_restart: settings_needing_restart().map(|setting| setting.name).collect(),
         }
@@ -165,13 +165,15 @@ impl LiveSettings {
             .collect();
         match self.change(&requested, ChangePermissions { rights: None, force }, need_restart) {
             Ok(mut reply) => {
-                reply.unknown_keys = unknown_keys;
-                let warnings =
-                    contents.diagnostics.into_iter().filter_map(|diagnostic| match diagnostic {
-                        Diagnostic::Warning(text) => Some(text),
-                        _ => None,
-                    });
-                Ok(reply.with_warnings(warnings))
+                if let SettingsReply::Changed { unknown_keys: keys, warnings, .. } = &mut reply {
+                    *keys = unknown_keys;
+                    for diagnostic in contents.diagnostics {
+                        if let Diagnostic::Warning(text) = diagnostic {
+                            warnings.push(text);
+                        }
+                    }
+                }
+                Ok(reply)
             }
             Err(reason) if unknown_keys.is_empty() => {
                 Err(file::shorten(&reason.to_string()).into())
@@ -237,8 +239,7 @@ impl LiveSettings {
             warn!("{warning}");
         }
         daemon::log::set_level(log_options.level);
-        Ok(SettingsReply::from(SettingsAnswer::Changed { changed, need_restart })
-            .with_warnings(warnings))
+        Ok(SettingsReply::Changed { changed, need_restart, unknown_keys: Vec::new(), warnings })
     }
 
     /// Validates a new quota. A quota that the database has already reached stops writes across the
@@ -312,7 +313,7 @@ fn check(name: &str, value: &str) -> Result<Given, String> {
 /// Writes a valid number or boolean in its plain form, which shows how it was read: `010` is 8.
 fn normalize(setting: &Declaration, text: &str) -> String {
     let normalized = match setting.kind {
-        Kind::Bool => server::parse_bool(text).map(|value| value.to_string()),
+        Kind::Bool => gotext::parse_bool(text).ok().map(|value| value.to_string()),
         Kind::Int | Kind::Uint | Kind::Uint32 => {
             cobra::goflag::number::<i128>(text).ok().map(|number| number.to_string())
         }

@@ -174,8 +174,6 @@ fn from_record((name, text, origin): SettingRecord) -> Option<Given> {
 }
 
 /// Prevents a restarted process from bootstrapping a new cluster or using another data directory.
-/// This does not rely on inherited state: an earlier release whose binary was replaced on disk
-/// re-execs into this one without passing any.
 pub(crate) fn enforce_same_cluster(options: &mut Options) -> Result<(), String> {
     if env::var_os(RESTART_COUNT_VARIABLE).is_none() {
         return Ok(());

@@ -33,7 +33,7 @@ pub(crate) fn explain(error: impl Into<Failure>) -> Failure {
 }
 
 pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Corruption> {
-    progress::step("checking the pages of the database", || bolt::check_scope(file, scope))
+    progress::step("checking the pages of the database", || bolt::check_scope(file, scope, || {}))
 }
 
 /// Fails unless every record of every bucket can be read.

@@ -68,8 +68,8 @@ pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Surviv
 pub use os::{OsDisk, OsFile, OsMap};
 pub use partial_file::PartialFile;
 pub use process::{
-    ProcessStart, adopt_orphans, children_of, descendants, end_with_parent, own_binary,
-    process_scope, process_state,
+    ProcessStart, adopt_orphans, descendants, end_with_parent, own_binary, process_scope,
+    process_state,
 };
 #[cfg(unix)]
 pub use process::{host_name, raise_descriptor_limit};

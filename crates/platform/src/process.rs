@@ -155,13 +155,6 @@ pub fn process_state(process: u32) -> Option<(bool, u64)> {
     Some((is_running, fields.nth(18)?.parse().ok()?))
 }
 
-/// The processes whose parent is one of these. Linux only.
-#[must_use]
-pub fn children_of(parents: &[u32]) -> Vec<u32> {
-    let is_child = |id: &u32| parent_of(*id).is_some_and(|parent| parents.contains(&parent));
-    processes().filter(is_child).collect()
-}
-
 /// The descendants of this process, each after its parent. Linux only.
 #[must_use]
 pub fn descendants() -> Vec<u32> {

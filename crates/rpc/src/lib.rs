@@ -95,6 +95,6 @@ pub use observe::trace::Tracer;
 pub use reactor::Reactor;
 pub use service::cluster::may_promote;
 pub use settings::{
-    SettingChange, SettingValue, SettingsAction, SettingsAnswer, SettingsCall, SettingsRefusal,
-    SettingsReply, SettingsRights,
+    SettingChange, SettingValue, SettingsAction, SettingsCall, SettingsRefusal, SettingsReply,
+    SettingsRights,
 };

@@ -76,34 +76,6 @@ impl SettingsRights {
     }
 }
 
-/// The response to a [`SettingsCall`], which is sent as JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct SettingsReply {
-    /// The settings, or the changes.
-    #[serde(flatten)]
-    pub answer: SettingsAnswer,
-    /// The keys of the configuration file that a reload has ignored.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unknown_keys: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
-
-impl SettingsReply {
-    /// Adds warnings about values that were accepted, but look like typos.
-    #[must_use]
-    pub fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Self {
-        self.warnings.extend(warnings);
-        self
-    }
-}
-
-impl From<SettingsAnswer> for SettingsReply {
-    fn from(response: SettingsAnswer) -> Self {
-        Self { answer: response, unknown_keys: Vec::new(), warnings: Vec::new() }
-    }
-}
-
 /// Why a [`SettingsCall`] has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SettingsRefusal {
@@ -139,10 +111,10 @@ pub enum SettingsAction {
     Reload,
 }
 
-/// The main part of a [`SettingsReply`].
+/// The response to a [`SettingsCall`], which is sent as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub enum SettingsAnswer {
+pub enum SettingsReply {
     /// The response to [`SettingsAction::List`].
     List {
         /// The settings that can change while the member runs.
@@ -157,6 +129,12 @@ pub enum SettingsAnswer {
         /// The settings that differ in the configuration file, but take effect only after a
         /// restart.
         need_restart: Vec<&'static str>,
+        /// The keys of the configuration file that a reload has ignored.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        unknown_keys: Vec<String>,
+        /// Warnings about values that were accepted, but look like typos.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        warnings: Vec<String>,
     },
 }
 

@@ -26,7 +26,7 @@ use settings::{Values, table};
 
 pub use self::access_log::AccessLogFile;
 pub use self::discovery::{Discovery, DiscoveryLogin, DiscoveryService};
-pub use self::feature_gates::{FeatureGates, parse_bool};
+pub use self::feature_gates::FeatureGates;
 pub use self::launch_options::LaunchOptions;
 pub use self::traces::Tracing;
 
@@ -35,8 +35,8 @@ pub const DEFAULT_QUOTA_BYTES: i64 = settings::DEFAULT_QUOTA_BYTES;
 
 /// The configuration of a member. [`Default`] has etcd's defaults.
 ///
-/// It gains no more fields, since that would break applications that embed a member. Later settings
-/// are [`ExtraSettings`](settings::ExtraSettings).
+/// It may gain fields, so end a literal with `..Config::default()`. Further settings are in
+/// [`ExtraSettings`](settings::ExtraSettings).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Human-readable name, unique in the cluster.

@@ -164,7 +164,7 @@ fn go_error_message(operation: &str, path: &Path, source: &io::Error) -> String 
 mod tests {
     use std::net::TcpListener;
 
-    use cluster::{Cluster, InitialCluster, Version};
+    use cluster::{InitialCluster, Version};
     use rustix::io::Errno;
     use shell::MemberWords;
 
@@ -214,12 +214,7 @@ mod tests {
 
     #[test]
     fn only_a_cluster_of_a_later_release_exits_like_a_panic() {
-        let mut cluster = Cluster::from_members(1, []);
-        let opened =
-            backend::Backend::open(platform::MemDisk::new(), "db".as_ref(), Default::default());
-        let (mut backend, _) = opened.expect("a file in memory");
-        cluster.set_version(Version::new(3, 99, 0), &mut backend);
-        let text = cluster.verify_server_version(crate::VERSION).expect_err("too high");
+        let text = Version::new(3, 99, 0).verify_server(crate::VERSION).expect_err("too high");
         check(LaunchError::InvalidDowngrade(text.to_owned()), None, 2);
         check(LaunchError::Unsupported("version 3.8".into()), None, 1);
     }

@@ -84,7 +84,7 @@ pub use apply::{AutoCompaction, DefragRatio};
 pub use cluster::Url;
 pub use config::{
     AccessLogFile, Config, DEFAULT_QUOTA_BYTES, Discovery, DiscoveryLogin, DiscoveryService,
-    FeatureGates, LaunchOptions, Tracing, parse_bool,
+    FeatureGates, LaunchOptions, Tracing,
 };
 pub use error::LaunchError;
 pub use heal::RestartToHeal;
@@ -99,6 +99,7 @@ pub use tls;
 pub const ETCD_VERSION: &str = api::ETCD_VERSION;
 
 /// [`ETCD_VERSION`] in parsed form, for comparisons.
+#[doc(hidden)]
 pub const VERSION: cluster::Version = cluster::Version::new(3, 7, 5);
 
 /// The default of [`Config::git_sha`], for binaries that do not know the commit that they were
@@ -107,6 +108,7 @@ pub const GIT_SHA: &str = "quorate";
 
 /// The compiler of this build, like `rust1.90.0`. It replaces the Go version in the metrics and in
 /// `--version`, and has the same form, because tools parse it.
+#[doc(hidden)]
 pub const GO_VERSION: &str = env!("COMPILER");
 
 /// Compiles the examples in the manual.

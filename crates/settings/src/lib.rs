@@ -6,9 +6,8 @@
 //! these rows.
 //!
 //! The `etcd` binary collects the user's input as [`Values`], which are converted to a
-//! `server::Config` and [`ExtraSettings`]. `Config` cannot gain fields, so new settings go into
-//! `ExtraSettings`. The client-facing server receives the whole struct at startup and after each
-//! change.
+//! `server::Config` and [`ExtraSettings`]. The client-facing server receives the whole of
+//! `ExtraSettings` at startup and after each change.
 //!
 //! ```
 //! use settings::{Values, table};

@@ -95,13 +95,13 @@ fn removed_members_and_downgrades() {
 fn versions() {
     let mut backend = backend();
     let mut cluster = cluster_of(&[member(1, "a")], &mut backend);
-    assert_eq!(cluster.verify_server_version(Version::new(3, 5, 0)), Ok(()));
+    assert_eq!(cluster.version(), None);
     cluster.set_version(Version::new(3, 7, 0), &mut backend);
     let restored = Cluster::restore(&backend).expect("restored");
     assert_eq!(restored.version(), Some(Version::new(3, 7, 0)));
     for (server, is_fine) in [((3, 7, 4), true), ((3, 8, 0), true), ((3, 6, 9), false)] {
         let server = Version::new(server.0, server.1, server.2);
-        assert_eq!(restored.verify_server_version(server).is_ok(), is_fine, "{server}");
+        assert_eq!(Version::new(3, 7, 0).verify_server(server).is_ok(), is_fine, "{server}");
     }
 }
 

@@ -40,16 +40,13 @@ impl PeerReleases {
         })
     }
 
-    /// Whether this member has seen [`Condition::NestedTransactions`] since its start. Only the
-    /// server calls this.
-    #[doc(hidden)]
+    /// Whether this member has seen [`Condition::NestedTransactions`] since its start.
     #[must_use]
     pub fn has_nested_transactions(&self) -> bool {
         self.has_nested_transactions.load(Ordering::SeqCst)
     }
 
-    /// Publishes [`PeerReleases::has_nested_transactions`]. Only the server calls this.
-    #[doc(hidden)]
+    /// Publishes [`PeerReleases::has_nested_transactions`].
     pub fn note_nested_transaction(&self) {
         if !self.has_nested_transactions.swap(true, Ordering::SeqCst) {
             self.reevaluate();
@@ -96,9 +93,7 @@ impl PeerReleases {
         self.changed.notified().await;
     }
 
-    /// Like [`PeerReleases::notified`], for the failover detection task. Only the server calls
-    /// this.
-    #[doc(hidden)]
+    /// Like [`PeerReleases::notified`], for the failover detection task.
     pub async fn members_changed(&self) {
         self.changed_for_failover.notified().await;
     }

@@ -116,7 +116,7 @@ impl Member {
 
     pub(crate) fn with_auth(limits: Limits, options: &LoginOptions) -> Self {
         let mut state = State::new(7, 1, "3.7.5");
-        state.login = options.read().expect("good options");
+        state.login = options.read(&tls::Options::default()).expect("good options");
         Self::with_state(limits, state, ReactorClock::Running)
     }
 

@@ -92,7 +92,7 @@ impl FeatureGates {
             };
             let name = name.trim();
             let value = value.trim();
-            let Some(is_enabled) = parse_bool(value) else {
+            let Ok(is_enabled) = gotext::parse_bool(value) else {
                 return Err(format!(
                     "invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax"
                 ));
@@ -133,12 +133,6 @@ impl FeatureGates {
         gates.iter_mut().for_each(|gate| **gate = is_enabled);
         Ok(())
     }
-}
-
-/// Parses a boolean as Go's `strconv.ParseBool` does.
-#[must_use]
-pub fn parse_bool(text: &str) -> Option<bool> {
-    gotext::parse_bool(text).ok()
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ pub(crate) fn auth_settings(config: &Config) -> Result<Login, LaunchError> {
         bcrypt_cost: config.bcrypt_cost,
         client_cert_auth: config.client_tls.client_cert_auth,
     };
-    options.read_with(&config.client_tls).map_err(|err| LaunchError::Login(err.to_string()))
+    options.read(&config.client_tls).map_err(|err| LaunchError::Login(err.to_string()))
 }
 
 /// The options of the replica, which runs Raft.

@@ -45,7 +45,7 @@ impl Reconfigurer {
     }
 
     /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the
-    /// `extra_settings` settings.
+    /// `extra_settings`.
     ///
     /// # Errors
     /// As [`Reconfigurer::reconfigure`], and if one of them is not valid.
@@ -86,7 +86,6 @@ impl Reconfigurer {
         }
         let mut config = self.config.clone();
         config.take_changeable(&requested);
-        // Only embedding applications set this field, so it has no row in the table.
         config.check_access_log()?;
         Ok(config)
     }
@@ -104,6 +103,7 @@ impl Reconfigurer {
     }
 
     /// The size of the database in bytes, which the quota limits.
+    #[doc(hidden)]
     #[must_use]
     pub fn database_bytes(&self) -> u64 {
         self.metrics.mvcc_db_total_size_in_bytes.get().unsigned_abs()
@@ -111,6 +111,7 @@ impl Reconfigurer {
 
     /// Writes a change of settings into the access log, if there is one. Each of `settings` is a
     /// name, or `name=value`. `error` is why the change was rejected.
+    #[doc(hidden)]
     pub fn record(&self, requester: &Requester, settings: &[String], error: Option<&str>) {
         let to_status = |error: &str| Status::new(Code::InvalidArgument, error.to_owned());
         if let Some(log) = &self.access_log {

@@ -55,20 +55,12 @@ pub enum LoginError {
 }
 
 impl LoginOptions {
-    /// Reads the keys, and checks all options.
+    /// Reads the keys, and checks all options. If a key is a pipe, `files` keeps its contents for
+    /// later calls and for TLS.
     ///
     /// # Errors
     /// [`LoginError`], with etcd's error messages.
-    pub fn read(&self) -> Result<Login, LoginError> {
-        self.read_with(&tls::Options::default())
-    }
-
-    /// Like [`LoginOptions::read`]. If a key is a pipe, `files` keeps its contents for later calls
-    /// and for TLS.
-    ///
-    /// # Errors
-    /// [`LoginError`], with etcd's error messages.
-    pub fn read_with(&self, files: &tls::Options) -> Result<Login, LoginError> {
+    pub fn read(&self, files: &tls::Options) -> Result<Login, LoginError> {
         let provider = self.provider(files)?;
         let default = Self::default();
         let ttl = if self.auth_token_ttl.is_zero() {
@@ -217,7 +209,7 @@ mod tests {
     fn an_invalid_bcrypt_cost_falls_back_to_the_default() {
         for (input, used) in [(3, 10), (4, 4), (31, 31), (32, 10)] {
             let options = LoginOptions { bcrypt_cost: input, ..Default::default() };
-            assert_eq!(options.read().expect("options").bcrypt_cost, used);
+            assert_eq!(options.read(&tls::Options::default()).expect("options").bcrypt_cost, used);
         }
     }
 }
