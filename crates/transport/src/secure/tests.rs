@@ -166,24 +166,18 @@ fn unusable_tls_files_are_reported() {
         files
     };
     let cases = [
-        (with(&|files| files.cert = Some(missing.clone())), "missing: "),
-        (with(&|files| files.cert = Some(empty.clone())), "empty: tls: "),
-        (with(&|files| files.cert = Some(broken.clone())), "broken: "),
-        (with(&|files| files.key = Some(missing.clone())), "missing: "),
-        (with(&|files| files.key = Some(empty.clone())), "empty: "),
-        (
-            with(&|files| files.key.clone_from(&other.key)),
-            "other.key: tls: private key does not match public key",
-        ),
-        (with(&|files| files.trusted_ca = Some(missing.clone())), "missing: "),
-        (
-            with(&|files| files.trusted_ca = Some(empty.clone())),
-            "empty: tls: no certificate in the CA bundle",
-        ),
+        (with(&|files| files.cert = Some(missing.clone())), &missing, "no such file"),
+        (with(&|files| files.cert = Some(empty.clone())), &empty, "tls: "),
+        (with(&|files| files.cert = Some(broken.clone())), &broken, "tls: "),
+        (with(&|files| files.key = Some(missing.clone())), &missing, "no such file"),
+        (with(&|files| files.key = Some(empty.clone())), &empty, "tls: "),
+        (with(&|files| files.key.clone_from(&other.key)), &dir.join("other.key"), "does not match"),
+        (with(&|files| files.trusted_ca = Some(missing.clone())), &missing, "no such file"),
+        (with(&|files| files.trusted_ca = Some(empty.clone())), &empty, "no certificate in the CA"),
     ];
-    for (files, expected) in cases {
-        let text = Tls::new(&files).expect_err(expected).to_string();
-        assert!(text.contains(expected), "{text} instead of {expected}");
+    for (files, path, reason) in cases {
+        let text = Tls::new(&files).expect_err(reason).to_string();
+        assert!(text.contains(&*path.to_string_lossy()) && text.contains(reason), "{text}");
     }
 }
 
