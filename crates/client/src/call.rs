@@ -17,11 +17,10 @@ use crate::channel::{Channel, ConnectionOptions, Failure, Metadata, ResponseStre
 use crate::config::Config;
 use crate::connect_error::{ConnectError, NotConnectedReason};
 use crate::endpoint::Scheme;
-use crate::error::{Error, Result};
+use crate::error::{self, Error, Result};
 use crate::identity::Identity;
 use crate::jitter::jitter;
 use crate::message::{RequestMessage, ResponseMessage};
-use crate::relay;
 use crate::secret::Secret;
 use crate::security::Security;
 
@@ -261,7 +260,7 @@ impl Caller {
         let progress = Progress::for_method(method);
         let attempts = self.send_with_retries(options, &progress, method, request);
         self.run_with_timeout(options, &progress, attempts).await.map_err(|error| {
-            let status = relay::status(error);
+            let status = error::status(error);
             match progress.state().status.take() {
                 Some(original) if original.message == status.message => original,
                 _ => status,

@@ -31,6 +31,7 @@ use tokio::task::AbortHandle;
 use crate::config::KeepAlive;
 use crate::connect_error::{ConnectError, ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
+use crate::error::Error;
 use crate::message::{RequestMessage, ResponseMessage};
 use crate::security::Connector;
 use fields::Fields;
@@ -61,6 +62,15 @@ pub(crate) struct Failure {
 impl From<End> for Failure {
     fn from(end: End) -> Self {
         Self { status: end.status, is_unsent: end.is_unsent }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(Failure { status, is_unsent }: Failure) -> Self {
+        match Self::from(status) {
+            Self::Status(status) if is_unsent => Self::NotSent(status),
+            error => error,
+        }
     }
 }
 

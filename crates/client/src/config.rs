@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
-use crate::identity::Credentials;
+use crate::secret::Secret;
 use crate::security::Tls;
 
 /// The default limit for requests, in bytes: the 1.5 MiB that a server accepts by default, plus the
@@ -43,6 +43,13 @@ pub(crate) struct KeepAlive {
 pub(crate) struct ReconnectBackoff {
     pub(crate) first: Duration,
     pub(crate) max: Duration,
+}
+
+/// The credentials that the user has configured.
+#[derive(Clone, Debug)]
+pub(crate) enum Credentials {
+    Password { name: String, password: Secret },
+    Token(Secret),
 }
 
 /// Endpoints and options of a [`Client`](crate::Client).

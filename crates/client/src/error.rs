@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::{Code, Status};
 
-use crate::channel::Failure;
 use crate::connect_error::{ConnectError, GENERAL_ADVICE, NotConnectedReason};
 
 /// A result of this crate.
@@ -270,6 +269,16 @@ impl Error {
     }
 }
 
+/// Converts an error to a status; that of a member stays as it was sent.
+#[must_use]
+pub fn status(error: Error) -> Status {
+    match error {
+        Error::Etcd(error) => error.into(),
+        Error::Status(status) | Error::NotSent(status) => status,
+        other => Status::new(other.code(), other.to_string()),
+    }
+}
+
 fn after_colon(reason: Option<&str>) -> String {
     reason.map_or_else(String::new, |reason| format!(": {reason}"))
 }
@@ -308,15 +317,6 @@ impl From<Status> for Error {
             }
             Some(error) => Self::Etcd(error),
             None => Self::Status(status),
-        }
-    }
-}
-
-impl From<Failure> for Error {
-    fn from(Failure { status, is_unsent }: Failure) -> Self {
-        match Self::from(status) {
-            Self::Status(status) if is_unsent => Self::NotSent(status),
-            error => error,
         }
     }
 }

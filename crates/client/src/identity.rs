@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::call::{Caller, Method};
 use crate::channel::{Channel, Metadata};
+use crate::config::Credentials;
 use crate::error::{Error, Result};
 use crate::hedge::{HEDGE_DELAY, first_completed};
 use crate::secret::Secret;
@@ -23,13 +24,6 @@ const AUTHENTICATE: Method = Method::idempotent("/etcdserverpb.Auth/Authenticate
 /// How long a token counts as fresh. With an older one, the client re-authenticates before it opens
 /// a stream.
 const TOKEN_FRESH_FOR: Duration = Duration::from_secs(1);
-
-/// The credentials that the user has configured.
-#[derive(Clone, Debug)]
-pub(crate) enum Credentials {
-    Password { name: String, password: Secret },
-    Token(Secret),
-}
 
 /// The identity of a client. All its connections share it, including those to a single endpoint.
 #[derive(Debug)]

@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 
 use crate::call::{CallOptions, Method, Progress};
 use crate::channel::ResponseStream;
-use crate::{Client, Error, Kv, Op, OpResponse};
+pub use crate::error::status;
+use crate::{Client, Kv, Op, OpResponse};
 
 /// The retry policy of a relayed RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,16 +122,6 @@ impl futures_core::Stream for Stream {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.responses.poll_next(context).map_ok(|Encoded(bytes)| bytes)
-    }
-}
-
-/// Converts an error to a status; that of a member stays as it was sent.
-#[must_use]
-pub fn status(error: Error) -> Status {
-    match error {
-        Error::Etcd(error) => error.into(),
-        Error::Status(status) | Error::NotSent(status) => status,
-        other => Status::new(other.code(), other.to_string()),
     }
 }
 

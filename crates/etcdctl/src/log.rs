@@ -10,8 +10,12 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::exit::to_etcd_error;
-use crate::session::CLIENT_LOGGER;
 use crate::{output, printable};
+
+/// The logger name of etcd's client library.
+pub(crate) const CLIENT_LOGGER: &str = "etcd-client";
+/// The logger name for commands in which upstream etcdctl sets one.
+pub(crate) const NAMED_LOGGER: &str = "client";
 
 /// The location in etcd's source that a log line names; scripts may depend on it.
 const UNARY_RETRY_CALLER: &str = "v3@v3.7.5/retry_interceptor.go:68";

@@ -12,17 +12,12 @@ use tokio::runtime::{Builder, Runtime};
 use crate::access::{Credentials, SecurityConfig, Target};
 use crate::command_output::CommandOutput;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit, to_etcd_error};
-use crate::log::Peer;
+use crate::log::{CLIENT_LOGGER, Peer};
 use crate::printer::{Format, Printer};
 use crate::{discovery, log, output};
 
 /// The function that runs a command.
 pub(crate) type Action = fn(&mut Session) -> Result<(), Exit>;
-
-/// The logger name of etcd's client library.
-pub(crate) const CLIENT_LOGGER: &str = "etcd-client";
-/// The logger name for commands in which upstream etcdctl sets one.
-pub(crate) const NAMED_LOGGER: &str = "client";
 
 const ENV_PREFIX: &str = "ETCDCTL";
 

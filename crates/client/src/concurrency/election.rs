@@ -10,7 +10,8 @@ use futures_core::Stream;
 
 use super::Session;
 use super::attempt::Enqueued;
-use super::key::{CreatedKey, lease_name, wait_event, wait_for_predecessors};
+use super::key::{CreatedKey, lease_name, wait_event};
+use super::session::wait_for_predecessors;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Put, TxnResponse};

@@ -6,12 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 
-use super::attempt::Attempt;
-use super::session::Session;
+use crate::SortTarget;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::watch::{Event, Watch, Watcher};
-use crate::{GetResponse, SortTarget};
 
 /// The backoff before a request is retried after a transient failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -87,7 +85,11 @@ pub(super) async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> R
 /// Waits until all keys with this prefix that were created up to a revision are deleted. It always
 /// waits for the newest of them, so that a deletion wakes only one of many waiters, which avoids a
 /// thundering herd.
-async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Result<()> {
+pub(super) async fn wait_deletes(
+    client: &Client,
+    prefix: &str,
+    create_revision: i64,
+) -> Result<()> {
     loop {
         let newest =
             || client.get(prefix).last_by(SortTarget::Create).max_create_revision(create_revision);
@@ -95,22 +97,6 @@ async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Re
         let Some(kv) = response.kvs.first() else { return Ok(()) };
         wait_delete(client, kv.key.clone(), response.header().revision).await?;
     }
-}
-
-/// Waits until all keys of the queue that are older than this attempt's are deleted. Fails if the
-/// session ends.
-pub(super) async fn wait_for_predecessors(
-    session: &Session,
-    prefix: &str,
-    attempt: &Attempt,
-    create_revision: i64,
-) -> Result<GetResponse> {
-    let waiting = async {
-        wait_deletes(session.client(), prefix, create_revision.saturating_sub(1)).await?;
-        // The older keys are gone, but the key of this attempt may be gone, too.
-        attempt.confirm(create_revision).await
-    };
-    session.while_alive(waiting).await
 }
 
 /// Returns a key below the prefix that is named after the current time, in nanoseconds. Each call

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::Session;
 use super::attempt::{Attempt, Enqueued};
-use super::key::{lease_name, wait_for_predecessors};
+use super::key::lease_name;
+use super::session::wait_for_predecessors;
 use crate::ResponseHeader;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison};

@@ -10,7 +10,8 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::attempt::{Attempt, SessionKeys};
-use super::key::unique_key;
+use super::key::{unique_key, wait_deletes};
+use crate::GetResponse;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::lease::Deadline;
@@ -245,6 +246,22 @@ impl Session {
         self.client.with_timeout(self.ttl).lease_revoke(self.lease).await?;
         Ok(())
     }
+}
+
+/// Waits until all keys of the queue that are older than this attempt's are deleted. Fails if the
+/// session ends.
+pub(super) async fn wait_for_predecessors(
+    session: &Session,
+    prefix: &str,
+    attempt: &Attempt,
+    create_revision: i64,
+) -> Result<GetResponse> {
+    let waiting = async {
+        wait_deletes(session.client(), prefix, create_revision.saturating_sub(1)).await?;
+        // The older keys are gone, but the key of this attempt may be gone, too.
+        attempt.confirm(create_revision).await
+    };
+    session.while_alive(waiting).await
 }
 
 #[cfg(test)]

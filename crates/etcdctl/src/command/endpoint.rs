@@ -9,9 +9,10 @@ use super::cluster;
 use crate::command_output::{CommandOutput, Health};
 use crate::exit::{ERROR, Exit, to_etcd_error};
 use crate::log;
+use crate::log::{CLIENT_LOGGER, NAMED_LOGGER};
 use crate::output;
 use crate::progress::with_spinner;
-use crate::session::{CLIENT_LOGGER, Connector, NAMED_LOGGER, Session};
+use crate::session::{Connector, Session};
 
 /// The endpoints of the flag, or those of all members with `--cluster`.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {

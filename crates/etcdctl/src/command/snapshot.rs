@@ -9,9 +9,10 @@ use stdio::words::os_str;
 use super::concurrency::Stop;
 use crate::exit::{Exit, INTERRUPTED, to_etcd_error};
 use crate::log;
+use crate::log::NAMED_LOGGER;
 use crate::output;
 use crate::progress::{Progress, Unit};
-use crate::session::{NAMED_LOGGER, Session};
+use crate::session::Session;
 
 pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "snapshot save expects one argument <filename>")?;

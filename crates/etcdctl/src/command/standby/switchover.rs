@@ -18,8 +18,9 @@ use crate::access::Credentials;
 use crate::command::migrate::hashes::{self, HashResult};
 use crate::command::migrate::members::Node;
 use crate::exit::Exit;
+use crate::log::CLIENT_LOGGER;
 use crate::member_responses::MemberResponse;
-use crate::session::{Action, CLIENT_LOGGER, Session};
+use crate::session::{Action, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     "move",
