@@ -6,11 +6,9 @@
 // DIFF(etcd): in etcd, all later writes wait for such a range.
 
 use api::request::RangeRequestRef;
-use api::txn::CommittedOp;
-use api::wire::Encode as _;
 use mvcc::Pinned;
 
-use crate::txn::{PinnedView, Step, range_outcome};
+use crate::txn::{DeferredRange, PinnedView, range_outcome};
 use crate::{OpOutcome, Outcome, RangeOutcome, Reply};
 
 /// The reply to a transaction, without the records and counts of its deferred ranges. It blocks
@@ -27,42 +25,6 @@ pub(crate) struct DeferredRanges {
     /// The store right after the transaction.
     pub(crate) store: Pinned,
     pub(crate) ranges: Vec<DeferredRange>,
-}
-
-/// A deferred range.
-#[derive(Debug)]
-pub(crate) struct DeferredRange {
-    /// The position of its response, in the outermost transaction and then in each nested one.
-    path: Vec<usize>,
-    /// The encoded `RangeRequest`, which names the revision to read at.
-    request: Vec<u8>,
-}
-
-impl DeferredRange {
-    /// Defers the range that comes between the steps `earlier` and `later`. `start_revision` is the
-    /// one before the transaction, and `current_revision` the one after the earlier steps. Returns
-    /// `None` if both earlier and later steps may change keys of the range: no revision has them as
-    /// the range must see them.
-    pub(crate) fn new(
-        range: &RangeRequestRef<'_>,
-        (earlier, later): (&[Step<'_>], &[Step<'_>]),
-        start_revision: i64,
-        current_revision: i64,
-        path: Vec<usize>,
-    ) -> Option<Self> {
-        let may_change_range =
-            |steps: &[Step<'_>]| steps.iter().any(|step| may_change(step, range));
-        let revision = if range.revision > 0 {
-            range.revision
-        } else if !may_change_range(earlier) {
-            start_revision
-        } else if !may_change_range(later) {
-            current_revision
-        } else {
-            return None;
-        };
-        Some(Self { path, request: RangeRequestRef { revision, ..*range }.encode_to_vec() })
-    }
 }
 
 impl UnfinishedReply {
@@ -91,23 +53,5 @@ fn response_at<'a>(responses: &'a mut [OpOutcome], path: &[usize]) -> &'a mut Ra
         (OpOutcome::Range(range), []) => range,
         (OpOutcome::Txn { responses, .. }, inner) => response_at(responses, inner),
         _ => unreachable!("the path leads to the response of a range"),
-    }
-}
-
-fn may_change(step: &Step<'_>, range: &RangeRequestRef<'_>) -> bool {
-    let (key, range_end) = match step {
-        Step::Op(CommittedOp::Put(put)) => (put.key, &[][..]),
-        Step::Op(CommittedOp::DeleteRange(delete)) => (delete.key, delete.range_end),
-        _ => return false,
-    };
-    !ends_before(key, range_end, range.key) && !ends_before(range.key, range.range_end, key)
-}
-
-/// Whether all keys of a range, in the form of etcd's requests, are less than `other`.
-fn ends_before(key: &[u8], range_end: &[u8], other: &[u8]) -> bool {
-    match range_end {
-        b"" => key < other,
-        b"\0" => false,
-        end => end <= other,
     }
 }

@@ -7,12 +7,12 @@ use api::etcdserverpb as pb;
 use api::key_value::KeyValueRef;
 use api::request::{PutRequestRef, RangeRequestRef};
 use api::txn::{CommittedOp, CommittedTxn, TXN_DEPTH_MAX};
+use api::wire::Encode as _;
 use lease::Lessor;
 use mvcc::{KeyMeta, Pinned, RangeArgs, RangeResult, Reader, Record, WriteTxn};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
-use crate::deferred_ranges::DeferredRange;
 use crate::stats::{Operations, needs_prev};
 use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome, compatibility, kv};
 
@@ -367,6 +367,60 @@ fn check_put<V: View>(
         return Err(api::Error::KeyNotFound);
     }
     Ok(())
+}
+
+/// A range that is read after its transaction, so that it does not block apply.
+#[derive(Debug)]
+pub(crate) struct DeferredRange {
+    /// The position of its response, in the outermost transaction and then in each nested one.
+    pub(crate) path: Vec<usize>,
+    /// The encoded `RangeRequest`, which names the revision to read at.
+    pub(crate) request: Vec<u8>,
+}
+
+impl DeferredRange {
+    /// Defers the range that comes between the steps `earlier` and `later`. `start_revision` is the
+    /// one before the transaction, and `current_revision` the one after the earlier steps. Returns
+    /// `None` if both earlier and later steps may change keys of the range: no revision has them as
+    /// the range must see them.
+    fn new(
+        range: &RangeRequestRef<'_>,
+        (earlier, later): (&[Step<'_>], &[Step<'_>]),
+        start_revision: i64,
+        current_revision: i64,
+        path: Vec<usize>,
+    ) -> Option<Self> {
+        let may_change_range =
+            |steps: &[Step<'_>]| steps.iter().any(|step| may_change(step, range));
+        let revision = if range.revision > 0 {
+            range.revision
+        } else if !may_change_range(earlier) {
+            start_revision
+        } else if !may_change_range(later) {
+            current_revision
+        } else {
+            return None;
+        };
+        Some(Self { path, request: RangeRequestRef { revision, ..*range }.encode_to_vec() })
+    }
+}
+
+fn may_change(step: &Step<'_>, range: &RangeRequestRef<'_>) -> bool {
+    let (key, range_end) = match step {
+        Step::Op(CommittedOp::Put(put)) => (put.key, &[][..]),
+        Step::Op(CommittedOp::DeleteRange(delete)) => (delete.key, delete.range_end),
+        _ => return false,
+    };
+    !ends_before(key, range_end, range.key) && !ends_before(range.key, range.range_end, key)
+}
+
+/// Whether all keys of a range, in the form of etcd's requests, are less than `other`.
+fn ends_before(key: &[u8], range_end: &[u8], other: &[u8]) -> bool {
+    match range_end {
+        b"" => key < other,
+        b"\0" => false,
+        end => end <= other,
+    }
 }
 
 /// The branch that a transaction took, with the responses of its operations.

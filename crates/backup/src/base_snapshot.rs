@@ -2,14 +2,12 @@
 
 use std::fs::File;
 use std::io::{Seek, Write};
-use std::path::Path;
 
 use bolt::ReadTx;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::{info, warn};
 
-pub(crate) use crate::local_db::open_checked;
 use crate::name::ObjectName;
 use crate::progress::Progress;
 use crate::revisions::READ_AHEAD;
@@ -114,13 +112,6 @@ pub(crate) async fn download_for<'a>(
     }))
 }
 
-/// Creates an anonymous temporary file, so that a killed process leaves nothing behind.
-pub(crate) fn scratch_file(work_dir: &Path) -> Result<File> {
-    tempfile::tempfile_in(work_dir).map_err(|error| {
-        std::io::Error::other(format!("{work_dir:?}: {}", gotext::os_error(&error))).into()
-    })
-}
-
 /// Calls `visit` with each change in a database, in order, and with its revision. Keys and values
 /// borrow from the memory map.
 pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(i64, Change)) -> Result {
@@ -128,8 +119,4 @@ pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(i64, Change)) -> Res
         record.change(database)?.into_iter().for_each(|change| visit(record.rev.main, change));
         Ok(())
     })
-}
-
-pub(crate) fn invalid(reason: impl ToString) -> Error {
-    Error::Snapshot(reason.to_string())
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use aws_lc_rs::digest::{Context, SHA256};
 use platform::PartialFile;
 
-use crate::base_snapshot::scratch_file;
+use crate::local_db::scratch_file;
 use crate::progress::Progress;
 use crate::rebuild::rebuild_in;
 use crate::{Error, Nanos, Result, Store, Target, local_db};

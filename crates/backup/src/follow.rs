@@ -39,7 +39,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::catalog::timeline_ids;
-use crate::{Discontinuity, Error, Result, Retention, Store, base_snapshot, location};
+use crate::{Discontinuity, Error, Result, Retention, Store, local_db, location};
 use base_scheduler::{BaseScheduler, PendingSnapshot};
 use clock::Clock;
 use hash_check::HashChecker;
@@ -107,7 +107,7 @@ pub async fn follow(
     stop: impl Future<Output = ()>,
 ) -> Result {
     log_startup(store);
-    base_snapshot::scratch_file(&options.work_dir)?;
+    local_db::scratch_file(&options.work_dir)?;
     let status = Arc::new(Status::new(options));
     let _http_server = http_server::serve(&options.metrics_addresses, &status).await?;
     let writer = Writer::new(store, &status, options.retention);

@@ -17,8 +17,8 @@ use bolt::ReadTx;
 use mvcc::Rev;
 use prost::Message;
 
-use crate::base_snapshot::{invalid, scratch_file};
 use crate::block::Block;
+use crate::local_db::{invalid, scratch_file};
 use crate::{Nanos, Result, Store, local_db, now};
 
 /// The bytes of database per partition.

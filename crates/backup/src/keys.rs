@@ -6,7 +6,7 @@ use std::path::Path;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use crate::{Change, Result, Store, Target, base_snapshot};
+use crate::{Change, Result, Store, Target, base_snapshot, local_db};
 
 /// Selects keys.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ pub async fn keys_at(
     filter: KeyFilter<'_>,
     work_dir: &Path,
 ) -> Result<BTreeMap<Bytes, KeyValue>> {
-    let file = base_snapshot::scratch_file(work_dir)?;
+    let file = local_db::scratch_file(work_dir)?;
     let (_, mut revisions_to_replay) = base_snapshot::download_for(store, target, &file).await?;
     let mut keys = BTreeMap::new();
     let mut apply = |Change { is_delete, kv }| {
@@ -46,7 +46,7 @@ pub async fn keys_at(
             keys.insert(kv.key.clone(), kv);
         }
     };
-    base_snapshot::scan(&base_snapshot::open_checked(&file)?, |_, change| apply(change))?;
+    base_snapshot::scan(&local_db::open_checked(&file)?, |_, change| apply(change))?;
     while let Some(revisions) = revisions_to_replay.next().await? {
         for mut change in revisions.into_iter().flat_map(|revision| revision.changes) {
             // Without these copies, one key would keep its whole segment in memory.

@@ -1,6 +1,8 @@
-//! Scans a local copy of a database with bounded RSS, by releasing mapped pages as it goes.
+//! Opens and scans a local copy of a database. A scan releases mapped pages as it goes, which
+//! bounds its RSS.
 
 use std::fs::File;
+use std::path::Path;
 
 use api::mvccpb::KeyValue;
 use backend::Bucket;
@@ -9,8 +11,7 @@ use mvcc::Rev;
 use platform::OsFile;
 use prost::Message;
 
-use crate::base_snapshot::invalid;
-use crate::{Change, Result};
+use crate::{Change, Error, Result};
 
 /// How many bytes of pages are read between two releases. The kernel also maps the neighbours of
 /// each page.
@@ -34,6 +35,13 @@ impl KeyRecord<'_> {
         let kv = KeyValue::decode(database.lend(self.value)).map_err(invalid)?;
         Ok(Some(Change { is_delete: self.is_delete, kv }))
     }
+}
+
+/// Creates an anonymous temporary file, so that a killed process leaves nothing behind.
+pub(crate) fn scratch_file(work_dir: &Path) -> Result<File> {
+    tempfile::tempfile_in(work_dir).map_err(|error| {
+        std::io::Error::other(format!("{work_dir:?}: {}", gotext::os_error(&error))).into()
+    })
 }
 
 /// Opens the database in a scratch file.
@@ -75,6 +83,10 @@ pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(KeyRecord<'_>) -> Re
         count_bytes_read(record.key.len() + record.value.len());
     }
     Ok(())
+}
+
+pub(crate) fn invalid(reason: impl ToString) -> Error {
+    Error::Snapshot(reason.to_string())
 }
 
 /// Returns a function that counts bytes, and releases the pages after each window.

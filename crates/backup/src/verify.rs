@@ -99,7 +99,7 @@ async fn verify_base(
     digest_file: &mut DigestFile,
     work_dir: &Path,
 ) -> Result<String> {
-    let file = base_snapshot::scratch_file(work_dir)?;
+    let file = local_db::scratch_file(work_dir)?;
     base_snapshot::download(store, id, base_snapshot, &file).await?;
     let invalid = |error| match error {
         Error::File(_) => error,

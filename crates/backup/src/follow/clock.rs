@@ -12,8 +12,9 @@ use std::time::Duration;
 use client::Client;
 use tracing::warn;
 
+use super::members::{self, Probe};
 use super::status::Failure;
-use super::{Context, is_fatal, members};
+use super::{Context, is_fatal};
 use crate::time::between;
 use crate::{Discontinuity, Error, Nanos, RestorePoint, Result, now};
 
@@ -25,27 +26,8 @@ const STEP_BACK_MAX: Duration = Duration::from_secs(1);
 /// The extra time, compared with the responsive members, that a member gets for a probe after
 /// failing one.
 const RETRY_GRACE: Duration = Duration::from_secs(1);
-/// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and
-/// the access log.
-const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Probe {
-    pub(super) cluster: u64,
-    pub(super) member: u64,
-    /// The revision in the response, and when it was observed.
-    pub(super) observed: RestorePoint,
-}
 
 impl Probe {
-    pub(super) async fn send(client: &Client) -> Result<Self> {
-        let current_until = now();
-        let header = client.get(PROBE_KEY).count_only().await?.header.unwrap_or_default();
-        let observed =
-            RestorePoint { revision: header.revision, first_seen_at: now(), current_until };
-        Ok(Self { cluster: header.cluster_id, member: header.member_id, observed })
-    }
-
     /// Fails unless this probe can follow `earlier` in one timeline.
     pub(super) fn check_follows(self, earlier: Self) -> Result {
         let old = earlier.observed;

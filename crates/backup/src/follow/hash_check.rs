@@ -12,12 +12,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::warn;
 
 use super::Context;
-use super::clock::Probe;
-use super::member_hashes::{HashPoll, MemberHashes};
-use super::members::Member;
+use super::member_hashes::{DELAY_MAX, HashPoll, check_member_hashes, common_revision};
+use super::members::{Member, Probe};
 use super::recorder::FlushProgress;
 use super::start::SessionHistory;
-use super::status::Failure;
 use crate::hash::RecordedHash;
 use crate::time::between;
 use crate::{ClusterHash, Error, Result};
@@ -32,9 +30,6 @@ const RETRY_INTERVAL_FACTOR: u32 = 10;
 const HASHES_MAX: usize = 12;
 /// Apart from the newest, the hashes in the head are at least this far apart.
 const HASH_SPACING_MIN: Duration = Duration::from_secs(2 * 3600);
-/// How long a hash check may delay the stop of a session. It may delay the start as long, or for
-/// half of the command timeout if that is longer.
-const DELAY_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct HashChecker<'a> {
     context: Context<'a>,
@@ -146,48 +141,4 @@ impl<'a> HashChecker<'a> {
             hashes.drain(..hashes.len().saturating_sub(HASHES_MAX));
         });
     }
-}
-
-/// The members that a quick hash check finds to differ from the majority. A session would read its
-/// backlog from their backends.
-pub(super) async fn mismatched_members(context: Context<'_>, members: &[Member]) -> Vec<u64> {
-    if members.len() < 3 || context.options.hash_interval.is_none() {
-        return Vec::new();
-    }
-    // The members are queried sequentially, so their RTTs add up. A probe has measured each.
-    let rtts = members.iter().map(|member| {
-        between(member.probe.observed.current_until, member.probe.observed.first_seen_at)
-    });
-    let limit = DELAY_MAX.max(context.options.command_timeout / 2) + rtts.sum::<Duration>();
-    let member_hashes =
-        timeout(limit, MemberHashes::collect(members, common_revision(members), 0)).await;
-    let Ok(member_hashes) = member_hashes else { return Vec::new() };
-    let (_, mismatched_members) = check_member_hashes(context, &member_hashes);
-    mismatched_members
-}
-
-/// A revision that all these members have applied.
-fn common_revision(members: &[Member]) -> i64 {
-    members.iter().map(|member| member.probe.observed.revision).min().unwrap_or(0)
-}
-
-/// Returns the hash of the majority and the members that contradict it. Reports any disagreement.
-fn check_member_hashes(
-    context: Context<'_>,
-    member_hashes: &MemberHashes,
-) -> (Option<ClusterHash>, Vec<u64>) {
-    if let Some(hash) = member_hashes
-        .distinct()
-        .first()
-        .filter(|hash| !member_hashes.members_contradicting(hash).is_empty())
-    {
-        context.status.count(Failure::HashMismatch);
-        warn!(
-            revision = hash.revision,
-            hashes = member_hashes.describe(),
-            "the members' data differs. Replace the member that is damaged"
-        );
-    }
-    let majority = member_hashes.majority();
-    (majority, majority.map_or(Vec::new(), |hash| member_hashes.members_contradicting(&hash)))
 }

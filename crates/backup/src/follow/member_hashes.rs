@@ -1,5 +1,7 @@
 //! Collects the members' KV hashes, and finds the majority.
 
+use std::time::Duration;
+
 use api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use api::service::Rpc;
 use client::relay::{Relay, Retry};
@@ -9,8 +11,14 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::members::{self, Member, WaitFor};
-use super::{FollowOptions, STALL_TIMEOUT, stalled};
+use super::status::Failure;
+use super::{Context, FollowOptions, STALL_TIMEOUT, stalled};
+use crate::time::between;
 use crate::{ClusterHash, Result};
+
+/// How long a hash check may delay the stop of a session. It may delay the start as long, or for
+/// half of the command timeout if that is longer.
+pub(super) const DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The hashes of distinct members at one revision.
 #[derive(Default)]
@@ -142,6 +150,50 @@ async fn request_hash(member: &Member, revision: i64) -> Result<(u64, Hash)> {
     let revision = hashed_revision(revision, header.revision);
     let hash = Hash { value: response.hash, compact_revision: response.compact_revision, revision };
     Ok((header.member_id, hash))
+}
+
+/// The members that a quick hash check finds to differ from the majority. A session would read its
+/// backlog from their backends.
+pub(super) async fn mismatched_members(context: Context<'_>, members: &[Member]) -> Vec<u64> {
+    if members.len() < 3 || context.options.hash_interval.is_none() {
+        return Vec::new();
+    }
+    // The members are queried sequentially, so their RTTs add up. A probe has measured each.
+    let rtts = members.iter().map(|member| {
+        between(member.probe.observed.current_until, member.probe.observed.first_seen_at)
+    });
+    let limit = DELAY_MAX.max(context.options.command_timeout / 2) + rtts.sum::<Duration>();
+    let member_hashes =
+        timeout(limit, MemberHashes::collect(members, common_revision(members), 0)).await;
+    let Ok(member_hashes) = member_hashes else { return Vec::new() };
+    let (_, mismatched_members) = check_member_hashes(context, &member_hashes);
+    mismatched_members
+}
+
+/// A revision that all these members have applied.
+pub(super) fn common_revision(members: &[Member]) -> i64 {
+    members.iter().map(|member| member.probe.observed.revision).min().unwrap_or(0)
+}
+
+/// Returns the hash of the majority and the members that contradict it. Reports any disagreement.
+pub(super) fn check_member_hashes(
+    context: Context<'_>,
+    member_hashes: &MemberHashes,
+) -> (Option<ClusterHash>, Vec<u64>) {
+    if let Some(hash) = member_hashes
+        .distinct()
+        .first()
+        .filter(|hash| !member_hashes.members_contradicting(hash).is_empty())
+    {
+        context.status.count(Failure::HashMismatch);
+        warn!(
+            revision = hash.revision,
+            hashes = member_hashes.describe(),
+            "the members' data differs. Replace the member that is damaged"
+        );
+    }
+    let majority = member_hashes.majority();
+    (majority, majority.map_or(Vec::new(), |hash| member_hashes.members_contradicting(&hash)))
 }
 
 #[cfg(test)]

@@ -14,9 +14,8 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
-use super::clock::Probe;
 use super::{FollowOptions, is_fatal};
-use crate::{Error, Result};
+use crate::{Error, RestorePoint, Result, now};
 
 /// Once most endpoints have responded, the others get as long again, but at least this long.
 const GRACE_MIN: Duration = Duration::from_millis(300);
@@ -24,6 +23,9 @@ const GRACE_MIN: Duration = Duration::from_millis(300);
 const CONNECTIONS_PER_MEMBER: usize = 3;
 /// The maximum number of members to discover behind load balancers.
 const DISCOVERED_MAX: usize = 6;
+/// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and
+/// the access log.
+const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
 
 /// The address of a member, or of a load balancer.
 #[derive(Clone, Debug)]
@@ -32,6 +34,25 @@ pub struct Endpoint {
     pub name: String,
     /// The connection to this address alone. It should have timeouts and keepalive.
     pub client: client::Config,
+}
+
+/// The result of a linearizable read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    pub(super) cluster: u64,
+    pub(super) member: u64,
+    /// The revision in the response, and when it was observed.
+    pub(super) observed: RestorePoint,
+}
+
+impl Probe {
+    pub(super) async fn send(client: &Client) -> Result<Self> {
+        let current_until = now();
+        let header = client.get(PROBE_KEY).count_only().await?.header.unwrap_or_default();
+        let observed =
+            RestorePoint { revision: header.revision, first_seen_at: now(), current_until };
+        Ok(Self { cluster: header.cluster_id, member: header.member_id, observed })
+    }
 }
 
 /// A connection to a member that has responded to a probe.

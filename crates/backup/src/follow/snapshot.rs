@@ -12,10 +12,10 @@ use client::{Client, Snapshot};
 use platform::WriteBehind;
 use tokio::time::timeout;
 
-use super::clock::Probe;
+use super::members::Probe;
 use super::{STALL_TIMEOUT, stalled};
-use crate::base_snapshot::{self, invalid};
 use crate::format::fingerprint;
+use crate::local_db::invalid;
 use crate::progress::Progress;
 use crate::{BaseSnapshot, RestorePoint, Result, local_db, now};
 
@@ -25,7 +25,7 @@ pub(super) async fn fetch(
     cluster: u64,
     work_dir: &Path,
 ) -> Result<(File, BaseSnapshot)> {
-    let file = base_snapshot::scratch_file(work_dir)?;
+    let file = local_db::scratch_file(work_dir)?;
     // The member has applied what these two RPCs report, so the snapshot includes it.
     let auth = member.auth_status().await?;
     let probe = Probe::send(member).await?;

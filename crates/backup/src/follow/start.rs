@@ -12,10 +12,9 @@ use platform::{Disk, OsDisk};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use super::clock::Probe;
-use super::members::{self, Member, MemberStatus};
+use super::members::{self, Member, MemberStatus, Probe};
 use super::revision_stream::RevisionStream;
-use super::{Context, FollowOptions, STALL_TIMEOUT, hash_check, is_fatal, stalled};
+use super::{Context, FollowOptions, STALL_TIMEOUT, is_fatal, member_hashes, stalled};
 use crate::discontinuity::write_reason;
 use crate::encryption::check_recipients;
 use crate::format::{Head, MaintenanceState};
@@ -131,7 +130,7 @@ impl SessionStart {
             newest_timeline.map(|id| id.cluster).into_iter().chain(options.accepted_cluster);
         let mut members = members::probe_endpoints(options, &Vec::from_iter(clusters)).await?;
         members::discover(options, &mut members).await;
-        let mismatched_members = hash_check::mismatched_members(context, &members).await;
+        let mismatched_members = member_hashes::mismatched_members(context, &members).await;
         let previous = match newest_timeline {
             Some(id) => Some(Timeline::load_recent(writer.store, id).await?),
             None => None,

@@ -11,7 +11,7 @@ use mvcc::Rev;
 use platform::fs::{File, Stat as _};
 
 use crate::format::fingerprint;
-use crate::{Change, Result, Revision, base_snapshot, hash, local_db};
+use crate::{Change, Result, Revision, hash, local_db};
 
 const RECORD_BYTES: u64 = 24;
 /// From this many revisions on, a search is faster than reading their records.
@@ -25,7 +25,7 @@ pub(super) struct DigestFile {
 
 impl DigestFile {
     pub(super) fn new(work_dir: &Path) -> Result<Self> {
-        Ok(Self { file: BufWriter::new(base_snapshot::scratch_file(work_dir)?), last: 0 })
+        Ok(Self { file: BufWriter::new(local_db::scratch_file(work_dir)?), last: 0 })
     }
 
     /// Adds the revisions that are later than all before.

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use crate::base_snapshot::scratch_file;
+use crate::local_db::scratch_file;
 use crate::rebuild::rebuild_in;
 use crate::{ClusterHash, Error, Nanos, Result, Store, Target, format_time, local_db};
 
