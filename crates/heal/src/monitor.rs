@@ -175,7 +175,7 @@ impl<D: Disk> Monitor<D> {
 
     /// The result of the last hash check.
     pub fn last_result(&self) -> Option<HashCheckResult> {
-        self.status.last_audit.map(|hash_check| hash_check.verdict)
+        self.status.last_hash_check.map(|hash_check| hash_check.result)
     }
 
     /// The value of [`PeerReport::is_sound`](crate::PeerReport::is_sound). Other members must see

@@ -13,9 +13,9 @@ pub struct Status {
     /// Whether the member only reports what it would do.
     pub is_dry_run: bool,
     /// The last hash check of this process.
-    pub last_audit: Option<LastHashCheck>,
+    pub last_hash_check: Option<LastHashCheck>,
     /// The number of hash checks of this process, by result.
-    pub audits: BTreeMap<HashCheckResult, u64>,
+    pub hash_checks: BTreeMap<HashCheckResult, u64>,
     /// What is wrong and what the operator should do, if the member cannot recover by itself.
     pub alarm: Option<String>,
     /// The repairs that this data directory has seen.
@@ -34,7 +34,7 @@ pub struct LastHashCheck {
     /// The revision that was compared.
     pub revision: i64,
     /// What it has found.
-    pub verdict: HashCheckResult,
+    pub result: HashCheckResult,
 }
 
 /// The repairs that a data directory has seen.

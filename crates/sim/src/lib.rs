@@ -1,7 +1,7 @@
 //! Deterministic simulation testing: runs a whole cluster on one thread from one seed, with a
 //! simulated network, disks, clocks and clients.
 //!
-//! Members run the production code, from `raft` to `replica`. [`run::run`] executes a
+//! Members run the production code: the core, `heal` and `standby`. [`run::run`] executes a
 //! [`plan::Plan`] and returns a [`run::Report`]. Runs share nothing with each other.
 //! `cargo xtask sim --seeds 1000` runs many.
 //!

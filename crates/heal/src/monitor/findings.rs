@@ -46,9 +46,9 @@ impl<D: Disk> Monitor<D> {
         if self.is_correct_minority || is_unproven {
             result = HashCheckResult::Diverged;
         }
-        let last = LastHashCheck { time: state.time, revision: self.revision, verdict: result };
-        self.status.last_audit = Some(last);
-        *self.status.audits.entry(result).or_default() += 1;
+        let last = LastHashCheck { time: state.time, revision: self.revision, result };
+        self.status.last_hash_check = Some(last);
+        *self.status.hash_checks.entry(result).or_default() += 1;
 
         if result < HashCheckResult::Disputed {
             self.journal.desired.meta.copies = 0;

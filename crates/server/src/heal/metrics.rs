@@ -40,7 +40,7 @@ impl Collector for SelfHealCollector {
 }
 
 fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
-    let last_check = status.last_audit;
+    let last_check = status.last_hash_check;
     let verified_at =
         status.last_replacement.as_ref().and_then(|replacement| replacement.verified_at);
     let help = "The total number of audits of this member's data, by verdict.";
@@ -50,9 +50,9 @@ fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
     let last_outcome = IntGaugeVec::new(options("last_audit_verdict", help), &["verdict"])
         .expect(STATIC_DESCRIPTION);
     for outcome in HashCheckResult::ALL {
-        let count = status.audits.get(&outcome).copied().unwrap_or(0);
+        let count = status.hash_checks.get(&outcome).copied().unwrap_or(0);
         checks_total.with_label_values(&[outcome.name()]).inc_by(count);
-        let is_last = last_check.is_some_and(|last_check| last_check.verdict == outcome);
+        let is_last = last_check.is_some_and(|last_check| last_check.result == outcome);
         last_outcome.with_label_values(&[outcome.name()]).set(is_last.into());
     }
     let help = "The total number of replacements that this data directory has seen.";

@@ -262,7 +262,7 @@ impl MonitorThread {
         let old_status = state.self_heal().unwrap_or_default();
         let new_status = self.monitor.status();
         if let Some(outcome) = self.monitor.last_result()
-            && old_status.last_audit.is_none_or(|last_check| last_check.verdict != outcome)
+            && old_status.last_hash_check.is_none_or(|last_check| last_check.result != outcome)
         {
             log_outcome(outcome);
         }

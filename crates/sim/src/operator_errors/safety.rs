@@ -143,7 +143,7 @@ impl World {
             .collect();
         // A voter that lags has no hash for the revision of the sender's hash check.
         let checked_revision = self.nodes[from].monitor().map_or(0, |(monitor, process)| {
-            let last = monitor.status().last_audit;
+            let last = monitor.status().last_hash_check;
             last.map_or(process.reader.current_revision(), |audit| audit.revision)
         });
         for other in self.reachable(from).into_iter().filter(|peer| ![from, to].contains(peer)) {

@@ -64,16 +64,16 @@ fn report(state: &State) -> Report {
         Some(_) => "on",
     };
     let status = status.unwrap_or_default();
-    let count = |result: HashCheckResult| status.audits.get(&result).copied().unwrap_or(0);
+    let count = |result: HashCheckResult| status.hash_checks.get(&result).copied().unwrap_or(0);
     Report {
         member_id: hex(state.member_id),
         mode,
         audits: HashCheckResult::ALL.map(|result| (result.name(), count(result))).into(),
         alarm: status.alarm,
-        last_audit: status.last_audit.map(|hash_check| HashCheckReport {
+        last_audit: status.last_hash_check.map(|hash_check| HashCheckReport {
             time: time_text(hash_check.time),
             revision: hash_check.revision,
-            verdict: hash_check.verdict.name(),
+            verdict: hash_check.result.name(),
         }),
         repairs: status.repairs,
         replacements: status.replacements,
