@@ -61,9 +61,10 @@ pub(crate) struct TtlRequest {
 
 impl Connections {
     /// Queries the leader at `url` for the TTLs of up to
-    /// [`KEEP_ALIVES_PER_REQUEST_MAX`](crate::KEEP_ALIVES_PER_REQUEST_MAX) leases, each with whether its
-    /// keys are requested. `on_response` gets the position and the response of each lease as that
-    /// arrives; `None` if the lease does not exist. A lease may have no response in the end.
+    /// [`KEEP_ALIVES_PER_REQUEST_MAX`](crate::KEEP_ALIVES_PER_REQUEST_MAX) leases, each with
+    /// whether its keys are requested. `on_response` gets the position and the response of each
+    /// lease as that arrives; `None` if the lease does not exist. A lease may have no response in
+    /// the end.
     ///
     /// # Errors
     /// If the member is unreachable, rejects the request as a whole, or has not finished within
