@@ -15,7 +15,7 @@ globalThis.searchKeywords = {
   'tasks/auto-free':
     'no space left on device, disk full, enospc, volume filled up, prevent nospace, clear alarm automatically',
   'tasks/back-to-etcd':
-    'switch back to etcd, revert migration, undo migration, rollback, return to upstream, stop using quorate, uninstall, vendor lock-in, reversible',
+    'switch back to etcd, revert migration, undo migration, rollback, return to upstream, stop using quorate, uninstall, vendor lock-in, reversible, parent must have at least 2 children',
   'tasks/backup':
     'scheduled automatic backups, periodic, cron cronjob, incremental backup, s3 minio, offsite, encrypted backup, retention, export snapshot file',
   'tasks/checksums':
@@ -91,8 +91,6 @@ globalThis.searchKeywords = {
     'read db file offline, inspect snapshot contents, view keys without running server, decode wal entries, etcd-dump-logs, etcd-dump-db, bbolt boltdb browser, buckets, auger, snapshot status, offline defrag, forensics, surgery',
   'reference/integrity':
     'page checksums, background scrub, detect silent corruption, bit rot detection, data integrity, damaged page, sealed, zfs btrfs, database from another cluster',
-  'reference/known-issues':
-    'parent must have at least 2 children, old version, affected versions, which build',
   'reference/large-databases':
     'maximum database size, 8gb limit, storage capacity, how much data, millions of keys, max number of keys, scalability, sharding, pagination, slow startup big db, follower lagging behind, catch up, sending database snapshot',
   'reference/leadership':

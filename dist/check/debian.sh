@@ -103,21 +103,6 @@ packages_take_over_from_removed_etcd_server() {
     follows_policy
 }
 
-first_release_replaces_it() {
-    dpkg-deb --raw-extract /quorate.deb /first
-    sed -i -e 's/^Version: .*/&~first/' -e 's/ (<< 1:0)//' /first/DEBIAN/control
-    install /first-preinst /first/DEBIAN/preinst
-    sed -i '/^if diverts/,/^fi/d' /first/DEBIAN/postinst
-    dpkg-deb -Znone --build /first /first.deb
-    install_while_writing /first.deb
-    [[ $(dpkg-divert --list quorate | wc -l) == 2 ]]
-}
-
-upgrade_keeps_the_diversion_that_protects_the_settings() {
-    install_while_writing /quorate.deb
-    [[ $(dpkg-divert --list quorate) == 'diversion of /etc/default/etcd to /etc/default/etcd.distrib by quorate' ]]
-}
-
 transitional_package_completes_the_move() {
     apt-get install --yes /etcd-server.deb
     serves_old_data
@@ -184,10 +169,6 @@ case ${1:-} in
         ;;
     from_removed_debian)
         cases=(packages_take_over_from_removed_etcd_server purging_etcd_server_keeps_data_and_settings)
-        ;;
-    from_first_release)
-        cases=(first_release_replaces_it upgrade_keeps_the_diversion_that_protects_the_settings
-            transitional_package_completes_the_move purging_etcd_server_keeps_data_and_settings)
         ;;
     *) echo "no such history: ${1:-}" >&2; exit 2 ;;
 esac

@@ -17,23 +17,16 @@ if [ "$1" = configure ] && [ -z "$2" ] && [ ! -e /etc/default/etcd ]; then
     install -D -m 644 /usr/share/quorate/etcd.default /etc/default/etcd
 fi
 
-diverts() {
-    [ "$(dpkg-divert --listpackage "$1")" = quorate ]
-}
-
-if diverts /lib/systemd/system/etcd.service; then
+if [ "$(dpkg-divert --listpackage /lib/systemd/system/etcd.service)" = quorate ]; then
     dpkg-divert --quiet --package quorate --no-rename --remove /lib/systemd/system/etcd.service
 fi
 
 # Purging Debian's etcd-server deletes /var/lib/etcd, the settings and the user etcd. It can happen years after its
-# removal, in a routine cleanup. Only an upgrade to our transitional etcd-server replaces the script that does it. The
-# first release of this package has changed that script and diverted the settings instead, which stays until then.
+# removal, in a routine cleanup. Only an upgrade to our transitional etcd-server replaces the script that does it.
 is_safe=true
 version=$(dpkg-query --show --showformat '${Version}' etcd-server 2>/dev/null || true)
 if dpkg --compare-versions "$version" lt-nl 1:0; then
-    diverts /etc/default/etcd || is_safe=false
-elif diverts /etc/default/etcd; then
-    dpkg-divert --quiet --package quorate --no-rename --remove /etc/default/etcd
+    is_safe=false
 fi
 
 # Older releases of etcd-server mask the unit when they are removed. What the administrator has masked or disabled stays so.

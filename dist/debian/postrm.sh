@@ -4,11 +4,10 @@ set -e
 
 case $1 in
     remove | abort-install)
-        # See postinst for the first diversion, and preinst for the second.
-        for file in /etc/default/etcd /lib/systemd/system/etcd.service; do
-            [ "$(dpkg-divert --listpackage "$file")" = quorate ] || continue
-            dpkg-divert --quiet --package quorate --no-rename --remove "$file"
-        done
+        # See preinst.
+        if [ "$(dpkg-divert --listpackage /lib/systemd/system/etcd.service)" = quorate ]; then
+            dpkg-divert --quiet --package quorate --no-rename --remove /lib/systemd/system/etcd.service
+        fi
         if [ -d /run/systemd/system ]; then
             systemctl --system daemon-reload || true
         fi

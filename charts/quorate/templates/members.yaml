@@ -10,7 +10,7 @@ metadata:
 data:
   initial-cluster: {{ include "quorate.initialCluster" . | quote }}
   ETCD_INITIAL_CLUSTER_STATE: {{ $state }}
-  # Pods of earlier charts read this key during an upgrade.
+  # The next upgrade reads this key, in "quorate.hasRun".
   initial-cluster-state: {{ $state }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
 ---

@@ -146,8 +146,6 @@ error_table! {
         TimeoutDueToConnectionLost = "etcdserver: request timed out, possibly due to connection lost",
         TimeoutWaitAppliedIndex = "etcdserver: request timed out, waiting for the applied index took too long",
         Unhealthy = "etcdserver: unhealthy cluster",
-        // Only earlier releases of this server send this. It stays for clients that know it.
-        AuthUnsupported = "etcdserver: authentication is enabled in this cluster, and this member does not support it yet; use another member",
     }
     DataLoss {
         Corrupt = "etcdserver: corrupt cluster",

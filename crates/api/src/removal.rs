@@ -1,6 +1,6 @@
 //! The request with which `etcdctl standby move` removes a voter.
 
-/// etcd's `MemberRemoveRequest` with one more field, which etcd and earlier releases skip.
+/// etcd's `MemberRemoveRequest` with one more field, which etcd skips.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct RemovalRequest {
     /// The ID of the member.

@@ -4,11 +4,11 @@
 //! Most requests need none. One that does is *prepared* before it is proposed, when this member has
 //! applied all that is committed:
 //!
-//! - If this release would reject it for its permissions or for an alarm, it is rejected now,
-//!   because an older one might apply it. The entry carries the auth revision that was checked, so
+//! - If quorate would reject it for its permissions or for an alarm, it is rejected now,
+//!   because an older etcd might apply it. The entry carries the auth revision that was checked, so
 //!   all members reject it if that changes in between.
 //! - A transaction is wrapped in another one:
-//!   `if {} then [the transaction] else [one of its writes, an empty operation]`. Older releases
+//!   `if {} then [the transaction] else [one of its writes, an empty operation]`. etcd 3.5 and 3.6
 //!   drop the ranges of the outermost transaction before they check it, and look only there for
 //!   puts under NOSPACE, some also for permissions. The wrapper has no range, and shows them a
 //!   write in a branch that never runs. No member accepts an empty operation from a client, so that
@@ -124,7 +124,7 @@ impl Applier {
         Ok(Draft { message, ..draft })
     }
 
-    /// Whether an alarm rejects an internal request, while some members of an older release might
+    /// Whether an alarm rejects an internal request, while some members of an older etcd might
     /// apply it.
     pub(crate) fn is_unsafe_under_alarm(&self, op: OpRef<'_>) -> bool {
         self.check_alarms(op, &[], |_| true).is_err()
@@ -152,7 +152,7 @@ fn wrapper_write<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
     writes.min_by_key(|write| (matches!(write, Write::Delete(_)), write.encoded_len()))
 }
 
-/// Whether an entry has puts only in nested transactions, where older releases do not look for
+/// Whether an entry has puts only in nested transactions, where an older etcd does not look for
 /// them. That is never true of a wrapped transaction.
 pub(crate) fn has_only_nested_puts(txns: &[CommittedTxn<'_>]) -> bool {
     let has_put = |txn: &CommittedTxn<'_>| {

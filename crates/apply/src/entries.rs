@@ -115,8 +115,8 @@ impl Applier {
             Some(OpRef::ClusterVersionSet(_)) => self.snapshot_to_avoid_replay(),
             Some(OpRef::ClusterMemberAttrSet(_)) => {
                 self.handle_published(request.id);
-                // A member publishes its attributes at each startup, after all entries that an
-                // earlier release has left in its Raft log.
+                // A member publishes its attributes at each startup, after all entries that etcd
+                // has left in its Raft log.
                 if self.is_local(request.id) {
                     self.snapshot_to_avoid_replay();
                 }
@@ -126,7 +126,7 @@ impl Applier {
         Ok((request.id, applied))
     }
 
-    /// Takes a snapshot if an older release may start on this member's files. On replay, it would
+    /// Takes a snapshot if an older etcd may start on this member's files. On replay, it would
     /// revalidate all membership changes since the last snapshot, by its own rules.
     // DIFF(etcd): etcd takes no snapshot for this.
     fn snapshot_to_avoid_replay(&mut self) {

@@ -257,7 +257,7 @@ impl Applier {
         !(self.alarms.is_lapsed(alarm) && self.cluster.lets_alarms_lapse())
     }
 
-    /// Sets the cluster version. A lower version means that an older release will soon read this
+    /// Sets the cluster version. A lower version means that an older etcd will soon read this
     /// member's files. It may not understand all entries in the Raft log, so a snapshot is taken
     /// after them.
     fn set_cluster_version(&mut self, version: cluster::Version) {

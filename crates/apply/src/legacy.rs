@@ -1,5 +1,5 @@
-//! Requests in the format of etcd's v2 store. Members before 3.6 still publish their name with
-//! them, and much older ones also set the cluster version. They are translated to v3 requests.
+//! Requests in the format of etcd's v2 store. Members of etcd before 3.6 still publish their name
+//! with them, and much older ones also set the cluster version. They are translated to v3 requests.
 
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use api::internal::{InternalRequestRef, OpRef};

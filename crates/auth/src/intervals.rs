@@ -155,7 +155,7 @@ impl Intervals {
     }
 }
 
-/// The interval of a permission, unless it has no keys. Old releases accept permissions for empty
+/// The interval of a permission, unless it has no keys. An old etcd accepts permissions for empty
 /// ranges.
 fn nonempty_interval(permission: &Permission) -> Option<(Bytes, End)> {
     let Interval { start, end } = interval(permission);

@@ -31,7 +31,7 @@ pub use grant::GrantPlan;
 pub use identity::{Access, Identity};
 pub use log_message::LogMessage;
 pub use reader::{Checks, Reader};
-pub use request::{NAME_BYTES_MAX, decode_hash};
+pub use request::NAME_BYTES_MAX;
 pub use store::{Answer, RestoreError, Store};
 pub use token::Token;
 pub use tokens::{TokenChange, Tokens};

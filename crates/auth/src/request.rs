@@ -15,8 +15,7 @@ use prost::Message;
 pub const NAME_BYTES_MAX: usize = bolt::KEY_BYTES_MAX;
 
 /// Decodes the `hashedPassword` of a request as Go's `base64.StdEncoding` does.
-#[must_use]
-pub fn decode_hash(text: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn decode_hash(text: &[u8]) -> Option<Vec<u8>> {
     let mut hash = Vec::new();
     base64::decode(text, Alphabet::Standard, true, &mut hash).ok().map(|()| hash)
 }

@@ -86,9 +86,8 @@ pub(crate) fn write_reason(cause: Option<&Discontinuity>) -> String {
     cause.map_or_else(|| "the store was empty".to_owned(), ToString::to_string)
 }
 
-/// Reads from a stored reason whether its cause [is a fork](Discontinuity::is_fork). The heads of
-/// earlier releases have only this string, and those releases look for the same words in the heads
-/// that this one writes.
+/// Reads from a stored reason whether its cause [is a fork](Discontinuity::is_fork). The heads in
+/// old stores have only this string.
 pub(crate) fn is_reason_a_fork(reason: &str) -> bool {
     const FORK_PHRASES: [&str; 3] =
         ["the cluster went back", "differs from the backup's", "id changed"];
@@ -99,9 +98,9 @@ pub(crate) fn is_reason_a_fork(reason: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Except for the last, the strings are those that earlier releases have stored.
+    /// Except for the last, the strings are those in old stores.
     #[test]
-    fn each_cause_is_written_and_read_as_in_earlier_releases() {
+    fn each_cause_is_written_and_read_as_in_old_stores() {
         use Discontinuity as Cause;
         let compacted = Cause::Compacted { compacted: 9, expected: 5 };
         let lost = "missing from the store: revisions 3 to 4 of timeline 1";

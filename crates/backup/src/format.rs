@@ -60,8 +60,7 @@ pub struct BaseSnapshot {
     /// The head's count of recorded bytes when the snapshot was requested.
     #[prost(uint64, tag = "22")]
     pub(crate) recorded_bytes: u64,
-    /// The storage version of the database; empty for etcd before 3.6, and if an earlier release
-    /// has stored the base.
+    /// The storage version of the database; empty for etcd before 3.6, and in old stores.
     #[prost(string, tag = "23")]
     pub(crate) storage_version: String,
 }
@@ -135,8 +134,7 @@ pub(crate) struct Head {
     /// The cluster's hashes at recent revisions, oldest first.
     #[prost(message, repeated, tag = "21")]
     pub(crate) hashes: Vec<RecordedHash>,
-    /// Whether the timeline diverges from the one before it; `None` if an earlier release has
-    /// written the head.
+    /// Whether the timeline diverges from the one before it; `None` in old stores.
     #[prost(bool, optional, tag = "22")]
     pub(crate) is_fork: Option<bool>,
     /// A value that the cluster's [index offset](crate::lineage) has reached.
@@ -149,8 +147,7 @@ pub(crate) struct Head {
     pub(crate) maintenance: MaintenanceState,
 }
 
-/// The maintenance state: where the next backup process resumes pruning and merging. Earlier
-/// releases drop this field, which costs one full pass.
+/// The maintenance state: where the next backup process resumes pruning and merging.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct MaintenanceState {
     /// Before this revision, only daily bases are left.

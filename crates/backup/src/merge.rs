@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::block::Block;
 use crate::listing::Entry;
@@ -55,13 +55,6 @@ pub async fn merge(
 ) -> Result<MergeStats> {
     let timelines = Catalog::load_all(store, timeline).await?;
     let mut total = MergeStats::default();
-    if timelines.last().is_some_and(|timeline| timeline.is_v1_format) {
-        // A backup process of an older build may be running, and could not read the result.
-        info!(
-            "segments are not merged until a follower has continued the store in the format etcdbak2"
-        );
-        return Ok(total);
-    }
     for timeline in &timelines {
         let mut from_revision = 0;
         while Box::pin(merge_next(store, timeline, &mut from_revision, before, dry_run, &mut total))

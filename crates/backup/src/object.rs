@@ -9,7 +9,7 @@ use crate::block::Block;
 use crate::{Error, Result};
 
 const HEADER: &[u8] = b"etcdbak2";
-/// In the first format, the message itself follows the header.
+/// In the first format, which is only read, the message itself follows the header.
 const V1_HEADER: &[u8] = b"etcdbak1";
 const CHECKSUM_BYTES: usize = 32;
 /// The size of an object without content.
@@ -39,13 +39,8 @@ pub(crate) struct Object {
 impl Object {
     pub(crate) fn to_bytes(&self, name: &str) -> Bytes {
         let mut bytes = Vec::with_capacity(HEADER.len() + self.encoded_len() + CHECKSUM_BYTES);
-        if self.is_v1_format {
-            bytes.extend_from_slice(V1_HEADER);
-            bytes.extend_from_slice(&self.message);
-        } else {
-            bytes.extend_from_slice(HEADER);
-            self.encode(&mut bytes).expect("a vector grows");
-        }
+        bytes.extend_from_slice(HEADER);
+        self.encode(&mut bytes).expect("a vector grows");
         bytes.extend(checksum(name, &bytes));
         bytes.into()
     }
@@ -102,10 +97,11 @@ mod tests {
 
     #[test]
     fn every_change_of_an_object_or_its_name_is_found() {
-        for (is_v1_format, start) in [(true, &b"etcdbak1abc"[..]), (false, b"etcdbak2\n\x03abc")] {
+        let current = Object { message: "abc".into(), ..Object::default() }.to_bytes("name");
+        assert!(current.starts_with(b"etcdbak2\n\x03abc"));
+        let first = [&b"etcdbak1abc"[..], &checksum("name", b"etcdbak1abc")].concat();
+        for (is_v1_format, bytes) in [(true, first.into()), (false, current)] {
             let object = Object { message: "abc".into(), is_v1_format, ..Object::default() };
-            let bytes = object.to_bytes("name");
-            assert!(bytes.starts_with(start));
             assert_eq!(Object::from_bytes("name", &bytes).ok(), Some(object));
             let is_corrupted =
                 |name, bytes| matches!(Object::from_bytes(name, &bytes), Err(Error::Corrupted(..)));

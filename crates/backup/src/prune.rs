@@ -373,19 +373,8 @@ impl<'a> PrunePlan<'a> {
 
     /// Records up to which revision objects are missing on purpose.
     async fn write_marker(&self, store: &Store) -> Result {
-        let id = self.timeline.id;
-        let is_v1_format = self.timeline.is_v1_format;
-        let object = Object {
-            message: self.revision.encode_to_vec().into(),
-            is_v1_format,
-            ..Object::default()
-        };
-        store.write(&id.path(ObjectName::PrunedTo(self.revision)), &object).await?;
-        if is_v1_format {
-            // A build that writes `etcdbak1` knows only this marker.
-            store.write(&id.path(ObjectName::Pruned), &object).await?;
-        }
-        Ok(())
+        let object = Object { message: self.revision.encode_to_vec().into(), ..Object::default() };
+        store.write(&self.timeline.id.path(ObjectName::PrunedTo(self.revision)), &object).await
     }
 }
 

@@ -24,9 +24,6 @@ pub struct Timeline {
     pub(crate) head: Option<Head>,
     /// The revision up to which segments were removed on purpose.
     pub(crate) pruned_revision: i64,
-    /// Whether the head is in the first format, so that an older build may still use the
-    /// timeline.
-    pub(crate) is_v1_format: bool,
     pub(crate) objects: Arc<Listing>,
     /// Whether it has more than a prune leaves behind.
     pub(crate) has_data: bool,
@@ -53,7 +50,7 @@ impl Timeline {
         let earlier =
             self.listed_bases.iter().copied().filter(|point| point.revision > self.pruned_revision);
         let mut expected = BTreeSet::from_iter(self.expected_bases());
-        // An earlier release leaves the lists behind when it removes a timeline.
+        // In old stores, a timeline that was removed may have left its lists behind.
         if self.head.is_some() {
             expected.extend(earlier);
         }

@@ -1,7 +1,7 @@
 //! Finds pages that bbolt can read, but on which it panics or loses elements when it changes them.
 //!
-//! Such a page is *misshapen*, and not corrupted: its elements are all there. Releases up to 0.2.0
-//! have written branches with a single child, and a surgery can leave the other flaws. The first
+//! Such a page is *misshapen*, and not corrupted: its elements are all there. Old files of quorate
+//! can have branches with a single child, and a surgery can leave the other flaws. The first
 //! commit after [`Db::open`](crate::Db::open) rewrites them all.
 
 use crate::layout::{FREELIST_NONE, Page, PageHeader, Pointer};

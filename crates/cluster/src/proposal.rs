@@ -18,8 +18,7 @@ pub enum PeerRelease {
         /// Its `--max-learners`.
         max_learners: usize,
     },
-    /// It runs etcd, or quorate up to the first build of 0.2.0, which cannot be distinguished from
-    /// etcd.
+    /// It runs etcd.
     Other(Version),
     /// It responds without a version.
     Unnamed,
@@ -32,12 +31,7 @@ impl PeerRelease {
     pub fn warning(self) -> Option<String> {
         match self {
             Self::Quorate { .. } => None,
-            Self::Other(version) => UnsafeRelease::of(version).map(|release| match version.patch {
-                0 => format!(
-                    "{release}. If the member is the first build of quorate 0.2.0 with --max-cluster-version, which reports the same version, upgrade quorate there"
-                ),
-                _ => release.to_string(),
-            }),
+            Self::Other(version) => UnsafeRelease::of(version).map(|release| release.to_string()),
             Self::Unnamed => Some(
                 "it does not report its release, and may apply some writes differently from quorate; check that its peer URL reaches a supported release".to_owned(),
             ),

@@ -1,4 +1,4 @@
-//! Corrects stored members that releases before 3.7 have left wrong.
+//! Corrects stored members that releases of etcd before 3.7 have left wrong.
 //!
 //! Those releases use the members in the WAL and in `.snap` files, and only write the records of
 //! the database in addition. Some of them got these records wrong: `snapshot restore` of 3.4 left
@@ -18,7 +18,7 @@ use raft::{ConfChange, ConfChangeType, ConfState};
 use crate::member::Context;
 use crate::{Attributes, Cluster, Member, RestoreError, Version, persist, v2store};
 
-/// The first release that uses the members in the database.
+/// The first release of etcd that uses the members in the database.
 const BACKEND_MEMBERS_SINCE: Version = Version::new(3, 7, 0);
 
 /// The members according to the WAL: those of a snapshot, with the changes since then.
@@ -155,7 +155,7 @@ impl Cluster {
     /// in the WAL, the WAL belongs to another cluster, and nothing else is changed. Databases of
     /// 3.7 and later are left alone.
     ///
-    /// Names and URLs are updated, too, but not reported: the old release has shown the same ones.
+    /// Names and URLs are updated, too, but not reported: the old etcd has shown the same ones.
     ///
     /// # Errors
     /// If the database is corrupted.

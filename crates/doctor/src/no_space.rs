@@ -36,11 +36,7 @@ impl SpaceStatus {
         };
         let is_at_quota = quota > 0 && status.db_size.saturating_mul(100) / quota >= FULL_PERCENT;
         let free = number("etcd_server_auto_free_disk_available_bytes");
-        let is_disk_full = match number("etcd_server_auto_free_disk_full") {
-            Some(flag) => flag == 1,
-            // Earlier releases lack that metric.
-            None => !is_at_quota && free < number("etcd_server_auto_free_disk_needed_bytes"),
-        };
+        let is_disk_full = number("etcd_server_auto_free_disk_full") == Some(1);
         Self { quota, free, is_at_quota, is_disk_full }
     }
 }
@@ -162,14 +158,12 @@ mod tests {
 
     #[test]
     fn an_alarm_is_traced_to_the_database_or_the_disk() {
-        let low_space = "etcd_server_auto_free_disk_available_bytes 5\netcd_server_auto_free_disk_needed_bytes 9\n";
-        let flag = |value| format!("{low_space}etcd_server_auto_free_disk_full {value}\n");
+        let flag = |value| format!("etcd_server_auto_free_disk_full {value}\n");
         for (db_size, metrics_text, is_database, is_disk) in [
             (100, String::new(), true, false),
             (100, flag(0), true, false),
             (100, flag(1), true, true),
             (10, flag(1), false, true),
-            (10, low_space.to_owned(), false, true),
             (10, flag(0), false, false),
         ] {
             let status = StatusResponse { db_size, db_size_quota: 100, ..Default::default() };

@@ -7,11 +7,6 @@ if [ -e /etc/default/etcd.dpkg-kept ]; then
     mv /etc/default/etcd.dpkg-kept /etc/default/etcd
 fi
 
-# The first release of quorate has protected the settings with a diversion, which is no longer needed.
-if [ "$(dpkg-divert --listpackage /etc/default/etcd)" = quorate ]; then
-    dpkg-divert --quiet --package quorate --no-rename --remove /etc/default/etcd
-fi
-
 dpkg-maintscript-helper rm_conffile /etc/init.d/etcd 1:0 etcd-server -- "$@"
 if [ "$1" = configure ] && dpkg --compare-versions "$2" lt-nl 1:0; then
     update-rc.d -f etcd remove >/dev/null

@@ -11,8 +11,7 @@ use crate::release::Release;
 use crate::{Result, deb, files};
 
 /// The histories of a machine in the script. Each begins in a new root.
-const UPGRADE_SCENARIOS: [&str; 4] =
-    ["from_debian", "in_two_steps", "from_removed_debian", "from_first_release"];
+const UPGRADE_SCENARIOS: [&str; 3] = ["from_debian", "in_two_steps", "from_removed_debian"];
 
 pub(super) fn check(
     release: &Release,
@@ -26,7 +25,6 @@ pub(super) fn check(
         files::copy(&deb::path(release, binaries), &root.join("quorate.deb"))?;
         files::copy(&deb::transitional_path(release), &root.join("etcd-server.deb"))?;
         files::copy_source("dist/check/debian.sh", &root.join("check.sh"))?;
-        files::copy_source("dist/check/first-preinst.sh", &root.join("first-preinst"))?;
         files::copy_source("dist/check/systemctl.sh", &root.join("usr/bin/systemctl"))?;
         // With namespaces of its own, the server can use the default ports, and no process or mount
         // outlives the check.

@@ -94,8 +94,8 @@ impl Applier {
         self.space.policy.copy_bytes() > 0 && self.space_usage().is_disk_low()
     }
 
-    /// When an exempt member proposes to disarm its own NOSPACE, which an earlier release or an
-    /// operator has raised.
+    /// When an exempt member proposes to disarm its own NOSPACE, which etcd or an operator has
+    /// raised.
     pub(super) fn next_disarm(&self) -> Option<Duration> {
         // etcd 3.5 forgets CORRUPT when NOSPACE changes.
         if self.alarms.is_empty() || self.alarms.is_raised(CORRUPT) || !self.has_leader {

@@ -48,7 +48,7 @@ pub struct SlotReport {
     /// The members that were waiting when this one began its last slot, with the sequence numbers
     /// of their requests.
     pub(super) overtaken: BTreeMap<u64, u64>,
-    /// See [`crate::DefragState::disk_limit`]. Earlier releases do not report it.
+    /// See [`crate::DefragState::disk_limit`].
     pub(super) disk_limit: Option<u64>,
 }
 

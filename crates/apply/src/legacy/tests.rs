@@ -1,4 +1,4 @@
-//! Tests which requests of earlier releases are translated.
+//! Tests which requests of older releases of etcd are translated.
 
 use super::*;
 

@@ -1,5 +1,5 @@
 //! What this member proposes in a cluster of an old version has the same effect under the rules of
-//! older releases.
+//! older releases of etcd.
 
 use std::time::Duration;
 

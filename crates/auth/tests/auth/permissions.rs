@@ -287,7 +287,7 @@ fn a_range_is_permitted_if_each_of_its_keys_is_in_a_role_of_the_user() {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut member = Member::new();
         for role in &roles {
-            // Old releases have stored permissions that a grant rejects.
+            // Old releases of etcd have stored permissions that a grant rejects.
             let mut stored: Vec<_> = (0..random.u64(..=4 * seed))
                 .map(|_| random_permission(&mut random, &keys))
                 .collect();

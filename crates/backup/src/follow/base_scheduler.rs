@@ -76,8 +76,7 @@ impl<'a, 'session> BaseScheduler<'a, 'session> {
     ) -> Self {
         let newest = timeline.base_snapshots.pop();
         let due_at_bytes = newest.as_ref().map_or(0, |base_snapshot| {
-            // Earlier releases did not record this count, so the compressed sizes serve as a lower
-            // bound.
+            // Old stores lack this count, so the compressed sizes serve as a lower bound.
             let later_segments = timeline.objects.entries(
                 ObjectKind::Segment
                     .first_name(base_snapshot.restore_point.revision.saturating_add(1)),

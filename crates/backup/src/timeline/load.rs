@@ -82,7 +82,6 @@ impl Timeline {
         let mut timeline = Self { id, ..Self::default() };
         let path = id.path(ObjectName::Head);
         if let Some(object) = timeline.ok_if_lost(store.read(&path).await)? {
-            timeline.is_v1_format = object.is_v1_format;
             timeline.head = timeline.ok_if_lost(store.unpack(&path, object).await)?;
         }
         Ok(timeline)
@@ -102,8 +101,8 @@ impl Timeline {
         store: &Store,
         object_ranges: &[ObjectRange],
     ) -> Result<Self> {
-        let Self { id, is_v1_format, .. } = *self;
-        let mut partial = Self { id, head: self.head.clone(), is_v1_format, ..Self::default() };
+        let id = self.id;
+        let mut partial = Self { id, head: self.head.clone(), ..Self::default() };
         let objects = store
             .list_ranges(id, &[object_ranges, &[ObjectRange::all(ObjectKind::PrunedTo)]].concat())
             .await?;

@@ -137,7 +137,7 @@ fn below_version_3_7_only_voters_are_updated() {
 fn only_peers_that_may_be_unsafe_get_a_warning() {
     let etcd = |minor, patch| PeerRelease::Other(Version::new(3, minor, patch)).warning();
     assert!(etcd(5, 21).is_some_and(|text| text.contains("3.5.21") && text.contains("3.5.36")));
-    assert!(etcd(6, 0).is_some_and(|text| text.contains("3.6.14") && text.contains("0.2.0")));
+    assert!(etcd(6, 0).is_some_and(|text| text.contains("3.6.14")));
     assert!(PeerRelease::Unnamed.warning().is_some());
     assert_eq!([etcd(5, 36), ETCD.warning(), quorate(1).warning()], [None, None, None]);
 }

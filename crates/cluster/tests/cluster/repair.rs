@@ -1,4 +1,4 @@
-//! Member records that old releases stored incorrectly are corrected from the WAL.
+//! Member records that old releases of etcd stored incorrectly are corrected from the WAL.
 
 use backend::{Backend, Bucket};
 use bytes::Bytes;

@@ -203,15 +203,16 @@ fn no_history_is_dropped_for_the_alarm_of_a_former_member() {
 
 #[test]
 fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
-    for (alarmed, free, db_size, is_disk) in [
-        (3, 10, 10 * MIB, true),
-        (3, 10, 2048 * MIB, false),
-        (3, 150, 10 * MIB, false),
-        (1, 10, 10 * MIB, false),
+    for (alarmed, free, is_full, db_size, is_disk) in [
+        (3, 10, true, 10 * MIB, true),
+        (3, 10, false, 2048 * MIB, false),
+        (3, 150, false, 10 * MIB, false),
+        (1, 10, true, 10 * MIB, false),
     ] {
         let state = with_third_member(|observation| {
             observation.last.metrics = parse_metrics(&format!(
-                "etcd_server_auto_free_disk_needed_bytes 100\netcd_server_auto_free_disk_available_bytes {free}"
+                "etcd_server_auto_free_disk_full {}\netcd_server_auto_free_disk_available_bytes {free}",
+                u8::from(is_full)
             ));
             observation.last.status.db_size = db_size;
             observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];

@@ -31,7 +31,7 @@ fn check_start_beside_a_locked_wal(flag: &str) {
     let member = Launch::new(&scratch.data()).start();
     let segment = open_segment(&scratch);
     rustix::fs::fcntl_lock(&segment, NonBlockingLockExclusive).expect_err("etcd is kept out");
-    segment.try_lock().expect_err("earlier releases are kept out");
+    segment.try_lock().expect_err("an etcd that falls back to flock is kept out");
     member.terminate();
 
     rustix::fs::fcntl_lock(&segment, NonBlockingLockExclusive).expect("etcd's lock");

@@ -133,7 +133,6 @@ pub(crate) fn change_password(
     let mut change: pb::AuthUserChangePasswordRequest = decode_for_voter(reactor, request)?;
     let password = Zeroizing::new(std::mem::take(&mut change.password));
     if password.is_empty() {
-        change.hashed_password = canonical_hash(&change.hashed_password);
         return submit::propose(
             reactor,
             call,
@@ -144,16 +143,6 @@ pub(crate) fn change_password(
         change.hashed_password = hash;
         change.encode_to_vec()
     })
-}
-
-/// Normalises a client's hash so that members running the first build of 0.2.0, which accept
-/// different base64 forms from etcd, decode it as etcd does. Apply still rejects an invalid hash,
-/// after the checks that come first in etcd.
-fn canonical_hash(hashed: &str) -> String {
-    let Some(hash) = auth::decode_hash(hashed.as_bytes()) else { return "!".to_owned() };
-    let mut text = String::new();
-    encode_base64(&hash, &mut text);
-    text
 }
 
 /// Hashes a password on another thread. `finish` makes the request for the Raft log from the hash.
@@ -328,18 +317,5 @@ mod tests {
     fn a_name_must_fit_into_a_key_of_the_database() {
         assert!(check_name_length(&"n".repeat(NAME_BYTES_MAX)).is_ok());
         assert!(check_name_length(&"é".repeat(NAME_BYTES_MAX / 2 + 1)).is_err());
-    }
-
-    /// The first build of 0.2.0 decodes a hash as the JSON gateway does.
-    #[test]
-    fn a_proposed_hash_means_the_same_to_every_member() {
-        for input in ["", "YQ==", "YR==", "YQ==\n", "\n", "YQ", "YQ=", "-_-_", "+/+/"] {
-            let proposal = canonical_hash(input);
-            let mut hash = Vec::new();
-            let lenient = api::json::decode_base64(&proposal, &mut hash).map(|()| hash);
-            let expected = auth::decode_hash(input.as_bytes());
-            assert_eq!(auth::decode_hash(proposal.as_bytes()), expected, "{input:?}");
-            assert_eq!(lenient, expected, "{input:?}");
-        }
     }
 }

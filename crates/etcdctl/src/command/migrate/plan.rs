@@ -49,9 +49,6 @@ const FLAGS: &[Flag] = &[
 
 /// The advice for a cluster that is not healthy.
 const UNHEALTHY_ADVICE: &str = "Do not replace a member until these problems are solved.";
-/// A gauge that every member has since quorate 0.3.0. Its status has the same version as that of
-/// the second build of 0.2.0.
-const GAUGE_SINCE_0_3: &str = "etcd_server_scrub_reads_cache";
 /// The delay before the checks are retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -257,7 +254,6 @@ async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
     let server = match metrics.is_quorate() {
         Some(true) => Server::Quorate {
             max_cluster_version: version_in(&metrics, "etcd_server_max_cluster_version"),
-            is_before_0_3: metrics.value(GAUGE_SINCE_0_3).is_none(),
         },
         Some(false) => Server::Etcd { release: node.status.version.clone() },
         None => return Err(metrics_error("they are not those of a member")),

@@ -218,7 +218,7 @@ fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String>
         // One member would pin the cluster version, but only until it is replaced or removed.
         Goal::Migrate => {
             let problem = |step: &Step| {
-                let Server::Quorate { max_cluster_version, .. } = step.server else { return None };
+                let Server::Quorate { max_cluster_version } = step.server else { return None };
                 let name = &step.name;
                 let limit = max_cluster_version.unwrap_or(MAX_CLUSTER_VERSION);
                 match limit.cmp(&version) {

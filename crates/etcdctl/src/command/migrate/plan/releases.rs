@@ -24,7 +24,6 @@ pub(super) fn check(
         Goal::Migrate | Goal::Finalize => None,
     };
     let mut members_to_check = Vec::new();
-    let mut old_quorate_problems = Vec::new();
     let mut remedy = None;
     if let Some((release, text)) = &rollback_target {
         let member = ("--back-to".to_owned(), text.as_str());
@@ -36,31 +35,16 @@ pub(super) fn check(
         }
         members_to_check.push(member);
     }
-    let is_rollback = rollback_target.is_some();
     // At the end of a rollback, no quorate member is left to diverge from etcd.
-    if !is_rollback || steps.iter().any(|step| !step.done) {
-        let has_etcd =
-            is_rollback || steps.iter().any(|step| matches!(step.server, Server::Etcd { .. }));
+    if rollback_target.is_none() || steps.iter().any(|step| !step.done) {
         members_to_check
             .extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
-        let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
-        old_quorate_problems.extend(old_quorate.clone().map(|step| {
-            format!(
-                "{}: quorate 0.2.0 and earlier can write entries that etcd reads differently, or a database on which it panics; upgrade it to the quorate of this etcdctl",
-                step.name
-            )
-        }));
-        // Old quorate comes first, because it is unsafe in a mixed cluster with any etcd release.
-        let order = |step: &&Step| (step.role, step.name.clone());
-        let next_to_upgrade = old_quorate.min_by_key(order);
-        let next_to_upgrade = next_to_upgrade.or_else(|| {
-            steps.iter().filter(|step| is_unsafe_etcd(step, conditions)).min_by_key(order)
-        });
+        let unsafe_steps = steps.iter().filter(|step| is_unsafe_etcd(step, conditions));
+        let next_to_upgrade = unsafe_steps.min_by_key(|step| (step.role, &step.name));
         remedy = remedy.or_else(|| next_to_upgrade.map(upgrade_advice));
     }
-    let Releases { mut rejected, alternatives, unknown, assumed } =
+    let Releases { rejected, alternatives, unknown, assumed } =
         Releases::evaluate(members_to_check, conditions);
-    rejected.append(&mut old_quorate_problems);
     let check = Check { unknown, assumed, ..Check::new(NAME, []) };
     if allows_unsafe_release {
         return Check { allowed: rejected, ..check };
@@ -91,10 +75,6 @@ fn is_quorate(step: &Step) -> bool {
     matches!(step.server, Server::Quorate { .. })
 }
 
-fn is_old_quorate(step: &Step) -> bool {
-    matches!(step.server, Server::Quorate { is_before_0_3: true, .. })
-}
-
 fn is_unsafe_etcd(step: &Step, conditions: &[Condition]) -> bool {
     !is_quorate(step)
         && name_and_release(step).is_some_and(|member| is_rejected(member, conditions))
@@ -102,7 +82,6 @@ fn is_unsafe_etcd(step: &Step, conditions: &[Condition]) -> bool {
 
 fn upgrade_advice(step: &Step) -> String {
     let binary = match version(step) {
-        _ if is_quorate(step) => "the quorate of this etcdctl in place of 0.2.0".to_owned(),
         Some(version) if Compatibility::of(version, &[]) == Compatibility::NewerMinor => {
             return format!("Use a release of quorate that knows etcd {}.", version.major_minor());
         }
@@ -125,7 +104,7 @@ mod tests {
     const ROLLBACK: Goal = Goal::Rollback(Version::new(3, 5, 36));
 
     /// Checks the members a, b and c, of which a leads. A release that begins with `q` is one of
-    /// quorate, and with `o` an old one.
+    /// quorate.
     fn evaluate(
         releases: [&str; 3],
         goal: Goal,
@@ -135,11 +114,8 @@ mod tests {
         let member = |id, name: &str| Member { id, name: name.to_owned(), ..Member::default() };
         let members = [member(1, "a"), member(2, "b"), member(3, "c")];
         let servers = members.iter().zip(releases).map(|(member, release)| {
-            let (server, release) = match release.strip_prefix(['q', 'o']) {
-                Some(number) => {
-                    let is_before_0_3 = release.starts_with('o');
-                    (Server::Quorate { max_cluster_version: None, is_before_0_3 }, number)
-                }
+            let (server, release) = match release.strip_prefix('q') {
+                Some(number) => (Server::Quorate { max_cluster_version: None }, number),
                 None => (Server::Etcd { release: release.to_owned() }, release),
             };
             MemberServer { member, server, release: Some(release.to_owned()) }
@@ -157,9 +133,6 @@ mod tests {
             (["3.5.21", "3.5.21", "q3.7.5"], ROLLBACK, &["stop b ", "3.5.36"]),
             (["3.5.21", "3.5.21", "3.5.36"], ROLLBACK, &[]),
             (["3.5.36", "3.5.36", ""], Goal::Migrate, &["stop c "]),
-            (["3.5.36", "3.5.21", "o3.7.4"], Goal::Migrate, &["stop c ", "0.2.0"]),
-            (["o3.7.4", "o3.7.4", "q3.7.5"], Goal::Migrate, &[]),
-            (["o3.7.5", "o3.7.5", "q3.7.5"], ROLLBACK, &["stop b ", "0.2.0"]),
             (["q3.7.5"; 3], ROLLBACK, &[]),
             (["3.8.1", "3.7.5", "q3.7.5"], Goal::Migrate, &["quorate that knows etcd 3.8."]),
             (["q3.7.5"; 3], old_target, &["3.5.36"]),

@@ -26,14 +26,8 @@ pub(super) enum Goal {
 /// What a member runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Server {
-    Etcd {
-        release: String,
-    },
-    Quorate {
-        max_cluster_version: Option<Version>,
-        /// Whether it is 0.2.0 or earlier, which is not safe in a mixed cluster with etcd.
-        is_before_0_3: bool,
-    },
+    Etcd { release: String },
+    Quorate { max_cluster_version: Option<Version> },
     Unknown,
 }
 
@@ -80,7 +74,7 @@ pub(super) fn order(servers: Vec<MemberServer<'_>>, leader: Option<u64>, goal: G
             (Goal::Migrate, Server::Quorate { .. }) | (Goal::Rollback(_), Server::Etcd { .. }) => {
                 true
             }
-            (Goal::Finalize, Server::Quorate { max_cluster_version, .. }) => {
+            (Goal::Finalize, Server::Quorate { max_cluster_version }) => {
                 max_cluster_version.is_none_or(|version| version >= MAX_CLUSTER_VERSION)
             }
             _ => false,
@@ -219,7 +213,7 @@ mod tests {
         let members = [member(1, "a"), member(2, "b"), member(3, "c"), member(4, "d")];
         let names = |goal| {
             let server = |member: &Member| match member.id {
-                3 => Server::Quorate { max_cluster_version: Some(old), is_before_0_3: false },
+                3 => Server::Quorate { max_cluster_version: Some(old) },
                 _ => Server::Etcd { release: "3.5.1".to_owned() },
             };
             let steps = order(
@@ -246,9 +240,7 @@ mod tests {
             let members: Vec<Member> = (first..3).map(member).collect();
             let server = |member: &Member| match member.id < done {
                 true => Server::Etcd { release: version.to_string() },
-                false => {
-                    Server::Quorate { max_cluster_version: Some(version), is_before_0_3: false }
-                }
+                false => Server::Quorate { max_cluster_version: Some(version) },
             };
             let goal = Goal::Rollback(version);
             let steps = order(
