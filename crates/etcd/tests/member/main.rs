@@ -50,6 +50,7 @@ mod small_volumes;
 mod space;
 mod stall;
 mod standby;
+mod stored_data;
 mod stuck_outputs;
 mod support;
 mod tls_ports;

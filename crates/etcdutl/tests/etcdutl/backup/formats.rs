@@ -1,4 +1,4 @@
-//! Compression, encryption, and stores that began in the format `etcdbak1`.
+//! Compression, encryption, and the stored fixtures of each format.
 
 use std::fmt::Write;
 use std::fs;
@@ -90,8 +90,17 @@ fn a_restored_cluster_is_noticed_without_the_private_key() {
 
 #[test]
 fn a_store_of_the_first_format_is_read_and_continued() {
+    read_and_continue("etcdbak1");
+}
+
+#[test]
+fn a_store_of_the_second_format_is_read_and_continued() {
+    read_and_continue("etcdbak2");
+}
+
+fn read_and_continue(fixture: &str) {
     let mut setup = Setup::new();
-    setup.copy_fixture("etcdbak1");
+    setup.copy_fixture(fixture);
     setup.succeeds("verify");
     (2..=7).for_each(|revision| setup.assert_restorable(revision));
     let merged = setup.succeeds("prune --keep 5000w --merge-after 0");

@@ -20,8 +20,7 @@ impl Setup {
         key.to_public().to_string()
     }
 
-    /// Makes the store a copy of one in `fixtures`. The release with the format `etcdbak1` has
-    /// written those.
+    /// Makes the store a copy of one in `fixtures`. Never write those again.
     pub(crate) fn copy_fixture(&self, name: &str) {
         let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
         for file in files_below(&fixture) {

@@ -1,0 +1,100 @@
+//! The data directories of each format open, and hold what the server that wrote them reported.
+//! `tests/fixtures/README.md` describes them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use testkit::etcd::Launch;
+use testkit::process::{Output, output_of};
+use testkit::{Scratch, program};
+
+/// Unpacks a directory of an archive in `fixtures`.
+fn unpack(archive: &str, name: &str) -> Scratch {
+    let scratch = Scratch::new(&format!("{archive}-{name}"));
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(fixtures.join(format!("{archive}.tar.gz"))).arg("-C").arg(scratch.path());
+    succeeded(output_of(tar.args(["--no-same-owner", "--strip-components=1", name])));
+    scratch
+}
+
+/// The output of a command that must have succeeded.
+#[track_caller]
+fn succeeded(output: Output) -> String {
+    assert_eq!(output.code, 0, "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn verify(scratch: &Scratch) -> Output {
+    output_of(Command::new(program("etcdutl")).arg("verify").arg(scratch.data()))
+}
+
+/// The output of a command, without what a restart changes.
+fn stable_lines<'a>(command: &str, output: &'a str) -> Vec<&'a str> {
+    let varies = |line: &str| line.starts_with("\"RaftTerm\"") || line.starts_with("\"Endpoint\"");
+    let mut lines: Vec<&str> = output.lines().filter(|line| !varies(line)).collect();
+    // Leases are listed by their expiry.
+    if command.starts_with("lease list") {
+        lines.sort_unstable();
+    }
+    lines
+}
+
+/// Starts a member on the data, and repeats the reads and the write of the transcript.
+fn replay(scratch: &Scratch) {
+    let read = |file| fs::read_to_string(scratch.join(file)).expect(file);
+    let server = Launch::new(&scratch.data()).flags(&Vec::from_iter(read("flags").lines())).start();
+    let transcript = read("transcript");
+    let steps: Vec<&str> = transcript.split("$ ").skip(1).collect();
+    assert!(steps.iter().any(|step| step.starts_with("put ")), "{transcript}");
+    for step in steps {
+        let (command, expected) = step.split_once('\n').expect("a command");
+        let mut etcdctl = Command::new(program("etcdctl"));
+        etcdctl.env_clear().args(["--endpoints", &server.address]).args(command.split(' '));
+        let text =
+            succeeded(output_of(etcdctl.args(["--command-timeout=1m", "--dial-timeout=1m"])));
+        let path = scratch.path().display();
+        assert_eq!(
+            stable_lines(command, &text),
+            stable_lines(command, expected),
+            "{command} {path}"
+        );
+    }
+    server.terminate();
+    succeeded(verify(scratch));
+}
+
+fn check(archive: &str, names: &[&str]) {
+    for name in names {
+        let scratch = unpack(archive, name);
+        succeeded(verify(&scratch));
+        replay(&scratch);
+    }
+}
+
+#[test]
+fn the_first_format_opens() {
+    check("format-1", &["stopped", "killed"]);
+}
+
+#[test]
+fn the_format_with_checksums_opens_and_completes_its_failover() {
+    check("format-2", &["stopped", "killed", "failover"]);
+}
+
+#[test]
+fn the_format_with_an_origin_and_an_index_cache_opens_and_completes_its_failover() {
+    check("format-3", &["stopped", "killed", "failover"]);
+}
+
+#[test]
+fn a_branch_with_a_single_child_is_reported_and_then_repaired_by_a_start() {
+    for cluster_version in ["3.5", "3.7"] {
+        let scratch = unpack("single-child", cluster_version);
+        let Output { code, stdout, stderr, .. } = verify(&scratch);
+        let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
+        assert!(code == 1 && text.contains("single child"), "{text}");
+        replay(&scratch);
+    }
+}
