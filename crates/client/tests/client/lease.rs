@@ -54,3 +54,16 @@ fn a_lease_is_renewed_until_its_keep_alive_is_dropped() {
         assert!(error.is(EtcdError::LeaseNotFound));
     });
 }
+
+#[test]
+fn a_session_says_until_when_its_lease_is_valid() {
+    with_member(async |client| {
+        let before = platform::uptime();
+        let session = client.session().ttl(600).await.expect("a session");
+        assert_eq!(session.ttl().as_secs(), 600);
+        let expiry = session.renewed_beyond(before).await.expect("a keep-alive");
+        assert!(before < expiry && expiry <= platform::uptime() + session.ttl());
+        session.orphan();
+        assert_eq!(session.renewed_beyond(expiry).await, None);
+    });
+}

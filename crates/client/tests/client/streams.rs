@@ -165,3 +165,15 @@ fn reads_in_parts_can_be_collected() {
         assert_eq!(database.concat().len() as u64, database_bytes);
     });
 }
+
+#[test]
+fn paced_responses_arrive_whole() {
+    run(async {
+        let (_cluster, writer) = single_member().await;
+        let value = vec![7; 1 << 20];
+        writer.put("large", value.clone()).await.expect("a put");
+        let config = Config::new(writer.endpoints()).pace_responses();
+        let reader = Client::connect(config).await.expect("a client");
+        assert_eq!(reader.get("large").await.expect("a read").kvs[0].value, value);
+    });
+}

@@ -186,6 +186,8 @@ fn one_full_disk_stops_writes_only_while_the_quorum_needs_it() {
     cluster.stop(2);
     eventually("the alarm", || (client.put(b"k", b"v") == Err(no_space())).then_some(()));
     cluster.server_mut(1).wait_for_text("database space exceeded: the disk of n0 is full");
+    let is_full = || cluster.server(0).metrics()["etcd_server_auto_free_disk_full"] == 1.0;
+    eventually("the gauge of the full disk", || is_full().then_some(()));
     eventually("a deletion", || client.delete(b"k").ok());
     cluster.restart(2);
     cluster.put(1, "again");

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use platform::{Disk, File, Open, OsDisk};
 use server::{Config, Member, Url};
 use testkit::etcd::Client;
-use testkit::{PATIENCE, Scratch, must, process};
+use testkit::{PATIENCE, Scratch, eventually, must, process};
 
 /// Is set in the process that runs only this test.
 const ALONE: &str = "TEST_RUNS_ALONE";
@@ -26,16 +26,32 @@ fn a_member_restarts_in_the_same_process() {
     assert!(output.text().contains("ok. 1 passed"), "exit {}: {}", output.code, output.text());
 }
 
-fn restart_repeatedly() {
-    let scratch = Scratch::new("embedded");
+#[test]
+fn an_application_changes_a_setting_of_its_member() {
+    let scratch = Scratch::new("embedded-settings");
+    let config = config(&scratch);
+    let member = Member::start(&config).expect("starts");
+    let wanted = Config { quota_backend_bytes: 1 << 30, ..config };
+    member.reconfigurer().reconfigure(&wanted).expect("a changeable setting");
+    let client = Client::connect(&member.client_addresses()[0]);
+    eventually("the new quota", || (client.status().db_size_quota == 1 << 30).then_some(()));
+    member.stop();
+}
+
+fn config(scratch: &Scratch) -> Config {
     let url = |text: &str| vec![Url::parse(text).expect("a URL")];
-    let config = Config {
+    Config {
         data_dir: scratch.data(),
         listen_client_urls: url("http://127.0.0.1:0"),
         listen_peer_urls: url("http://127.0.0.1:0"),
         unsafe_no_fsync: true,
         ..Config::default()
-    };
+    }
+}
+
+fn restart_repeatedly() {
+    let scratch = Scratch::new("embedded");
+    let config = config(&scratch);
     let value = vec![b'v'; 100_000];
     for round in 0..5 {
         let member = Member::start(&config).expect("starts");
