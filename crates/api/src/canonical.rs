@@ -8,7 +8,7 @@
 //! zero values outside a `oneof`, and with the shortest varints. Nearly all clients send that form,
 //! and then their bytes are copied.
 // DIFF(etcd): etcd copies unknown fields into the Raft log, where they can crash members of an
-// older release.
+// older etcd.
 
 use bytes::Bytes;
 use known_bugs::known_bug;

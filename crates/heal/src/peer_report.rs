@@ -33,8 +33,7 @@ pub struct PeerReport {
     #[serde(with = "tables")]
     pub tables: Option<TablesHash>,
     /// Whether it gives its data to corrupted members, and rejects the messages of other histories.
-    /// A dry run and earlier releases do neither.
-    #[serde(default)]
+    /// A dry run does neither.
     pub repairs: bool,
 }
 

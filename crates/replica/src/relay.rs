@@ -124,8 +124,7 @@ impl RequestKind {
         }
     }
 
-    /// The index of its endpoint on the peer port. Earlier releases take batches only of
-    /// keep-alives.
+    /// The index of its endpoint on the peer port.
     fn endpoint(self) -> usize {
         usize::from(self == Self::TimeToLive)
     }

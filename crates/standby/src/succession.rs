@@ -31,7 +31,7 @@ impl Successor {
         url: &str,
         previous: Option<&Self>,
     ) -> Option<Self> {
-        // Earlier releases have chosen unrelated IDs. Only a failover carries the ID of a learner
+        // Old failovers have chosen unrelated IDs. Only a failover carries the ID of a learner
         // into another cluster.
         let has_promoted_local_learner = || {
             other

@@ -52,7 +52,7 @@ pub struct Plan {
     pub new_revision: i64,
     /// The members of the new cluster. They keep their IDs.
     pub members: Vec<MemberEntry>,
-    /// The other members on the lists of any of them. Earlier releases do not record these.
+    /// The other members on the lists of any of them. Old records lack these.
     #[serde(default)]
     pub left_behind: Vec<MemberEntry>,
 }

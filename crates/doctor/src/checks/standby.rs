@@ -66,11 +66,9 @@ pub(super) fn is_standby(member: &Member) -> Option<bool> {
     Some(metrics.number(LAG_SECONDS_METRIC).is_some())
 }
 
-/// Whether a member is a standby that raises no NOSPACE. Those of earlier releases do, and lack
-/// this metric.
+/// Whether a member is a standby, which raises no NOSPACE.
 pub(super) fn is_quota_exempt_standby(node: Node<'_>) -> bool {
-    let Ok(metrics) = &node.last.metrics else { return false };
-    is_standby(node.member) == Some(true) && metrics.series(Shortage::METRIC).next().is_some()
+    is_standby(node.member) == Some(true)
 }
 
 pub(super) fn lag(cluster: &Cluster<'_>, node: Node<'_>, results: &mut CheckResults) {

@@ -246,12 +246,12 @@ fn a_full_disk_is_not_disarmed_and_costs_history_only_if_that_can_help() {
 
 #[test]
 fn the_quota_of_a_standby_applies_only_to_that_standby() {
-    let earlier = "etcd_server_standby_lag_seconds 0";
-    let current = format!("{earlier}\netcd_server_standby_out_of_space{{cause=\"quota\"}} 0");
+    let standby = "etcd_server_standby_lag_seconds 0";
+    let learner = "etcd_server_has_leader 1";
     for (lines, quota, expected, advice) in [
-        (&*current, MIB, &[Warning][..], "m3 --quota-backend-bytes=2147483648"),
-        (&*current, 2048 * MIB, &[Warning], "m3:2379 etcdctl defrag"),
-        (earlier, MIB, &[Critical, Warning], "compaction"),
+        (standby, MIB, &[Warning][..], "m3 --quota-backend-bytes=2147483648"),
+        (standby, 2048 * MIB, &[Warning], "m3:2379 etcdctl defrag"),
+        (learner, MIB, &[Critical, Warning], "compaction"),
     ] {
         let mut state = with_third_member(|observation| {
             observation.last.metrics = parse_metrics(lines);
@@ -263,7 +263,7 @@ fn the_quota_of_a_standby_applies_only_to_that_standby() {
         findings.retain(|finding| finding.check == "quota");
         assert_eq!(findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(), expected);
         assert!(findings[0].remedy.contains(advice), "{findings:?}");
-        assert_eq!(findings[0].remedy.contains("compaction"), lines == earlier);
+        assert_eq!(findings[0].remedy.contains("compaction"), lines == learner);
     }
 }
 

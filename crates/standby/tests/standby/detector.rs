@@ -129,7 +129,7 @@ fn only_a_successor_stops_a_standby_and_an_old_voter_goes_on() {
         (listing(new_id(), &[2, 3], &[]), true),
         (listing(new_id(), &[], &[]), true),
         (listing(successor_id(new_id(), 9), &[8], &[]), true),
-        // An earlier release has chosen this ID.
+        // An old failover has chosen this ID.
         (listing(7, &[2, 3], &[]), true),
         (listing(7, &[1, 8], &[]), false),
         (listing(OLD - (1 << 32), &[2], &[]), false),

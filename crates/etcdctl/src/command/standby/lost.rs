@@ -38,7 +38,7 @@ pub(super) fn advice(session: &Session, plan: &Plan) -> String {
     let voters = left_behind.iter().filter(|member| !member.is_learner);
     let urls: Vec<&str> =
         voters.flat_map(|member| &member.client_urls).map(String::as_str).collect();
-    // The plans of earlier releases do not record the old members.
+    // Old plans do not record the old members.
     let endpoints = if urls.is_empty() { "OLD_MEMBERS".to_owned() } else { urls.join(",") };
     let args = format!("standby lost {old_cluster_id:x} {kept_revision} {source_standby_id:x}");
     let command = doctor::command_at(&endpoints, &access_variables(&session.input), &args);
