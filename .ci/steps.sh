@@ -25,7 +25,7 @@ readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} chains)
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
-readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver fuzz)
+readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust api fuzz)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
 readonly WEEKLY_PARTS=(soaking fuzzing optimised shipped)
@@ -564,16 +564,12 @@ step_crash() { cargo xtask crash --images 100000 --first-seed "$seed"; }
 step sim-known-bugs 30m 'the simulator finds the known bugs' --totals 'known-bugs: ' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_known_bugs() { cargo xtask known-bugs sim; }
 
-step semver 60m 'the public crates against each release' --totals 'semver: ' --computes --ignores "$BACKGROUND $(other_tests)"
-step_semver() {
-    local version=0.51.0
-    PATH=$tools/bin:$PATH
-    if [[ $(cargo-semver-checks --version 2>/dev/null) != *" $version" ]]; then
-        # The tool's own profile optimises its dependencies, which takes much longer than it saves.
-        cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' --root "$tools" "cargo-semver-checks@$version"
-    fi
-    keep_in_cache semver/releases
-    cargo xtask semver
+step api 30m "the programs in each release's manual and examples, on today's crates" --totals 'api: ' \
+    --computes --ignores "$DOCUMENTS $(other_tests)"
+step_api() {
+    install_for_tests
+    from_debian curl
+    bash .ci/api.sh
 }
 
 run_fuzz() {

@@ -86,7 +86,7 @@ jobs:
         run: find /unused -mindepth 2 -delete
       - uses: actions/checkout@v5
         with:
-          # The step `semver` compares with the released commits.
+          # The steps `api` and `cases` read the commits of our releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-go@v6

@@ -11,7 +11,6 @@ mod fuzz;
 mod known_bugs;
 mod portable;
 mod programs;
-mod semver;
 mod sim;
 mod site;
 mod tidy;
@@ -24,7 +23,6 @@ const USAGE: &str = "usage: cargo xtask TASK
   tidy                rules of this repository that neither rustc nor clippy knows
   site                build the manual as a site with search in target/site/book; needs mdbook
   portable            the code for macOS and Windows compiles without warnings
-  semver              the public crates against each release; needs cargo-semver-checks and git's history
   conformance [...]   the official clients, tools and files of etcd against ours
   cases [...]         situations of etcd's users as scripts, with our server and with etcd
   manual [...]        the commands of the tutorials and runbooks in docs
@@ -59,7 +57,6 @@ fn main() -> ExitCode {
         "tidy" => tidy(),
         "site" => site::run(&root()),
         "portable" => portable::run(&root(), rest),
-        "semver" => semver::run(&root(), rest),
         "cluster" => cluster::run(&root(), rest),
         "known-bugs" => known_bugs::run(&root(), rest),
         "sim" | "crash" => sim::run(task, rest),

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Both builds of 0.2.0 can leave a branch page with one child, at which etcd panics in a later compaction.
+# A stored database can have a branch page with one child, at which etcd panics in a later compaction.
 # Each way from such a file to etcd must mend it, and keep its keys and their hash.
-# Not with etcd: it is about quorate's own releases.
+# Not with etcd: it is about quorate's own files.
+fixture=$(realpath "$(dirname "$0")/../../../crates/etcd/tests/fixtures/single-child.tar.gz")
 . "$(dirname "$0")/../lib.sh"
 our_utl=$(dirname "$etcd")/etcdutl
 cluster_of 1
-# With this many documents of this size, the compaction leaves such a page.
+# The fixture has this many documents of this size.
 count=820
 bytes=1500
 
@@ -49,22 +50,18 @@ try_etcd() {
     fi
 }
 
-# Makes the directory `bad` and the snapshot `bad.db`, and sets `written` to their contents. Leaves the directory on which etcd has
-# panicked. The shape of the tree depends on what each commit holds, so the clock causes none: the stop commits all puts at once.
-write_bad_file() {
-    local number flags=("${hold[@]}" --backend-batch-interval 1h)
-    rm -rf data1 bad bad.db
-    run "$released" "${flags[@]}"
-    for number in 1 2 3; do ctl 1 put "setting$number" on; done
-    put_documents "$count"
-    put_documents "$count"
-    stop 1
-    run "$released" "${flags[@]}"
-    compact
+# unpack_bad_file CLUSTER_VERSION: makes the directory `bad` and the snapshot `bad.db`, and sets `written` to their contents. Leaves
+# the directory on which etcd has panicked.
+unpack_bad_file() {
+    rm -rf bad
+    tar --extract --no-same-owner --file "$fixture" "$1"
+    mv "$1/data" bad
+    mv "$1/snapshot.db" bad.db
+    take bad
+    run "$successor"
     written=$(contents)
-    ctl 1 snapshot save bad.db
     stop 1
-    cp -a data1 bad
+    take bad
     try_etcd
     equal "$has_panicked" true
 }
@@ -94,8 +91,9 @@ restore_with() {
     "$1" snapshot restore "$2" --name n1 --data-dir data1 --initial-cluster "$cluster" --initial-advertise-peer-urls "$(peer_url 1)"
 }
 
+# check_each_way CLUSTER_VERSION
 check_each_way() {
-    write_bad_file
+    unpack_bad_file "$1"
     echo "etcd has panicked after $count documents of $bytes bytes: $written."
     if "$our_utl" verify bad; then fail "etcdutl verify calls the file sound"; fi
     expect 'single child' "$our_utl" verify bad
@@ -117,7 +115,7 @@ check_each_way() {
     "$our_utl" defrag --data-dir data1
     etcd_goes_on "$written"
 
-    echo "The old release's snapshot has the fault, too, and our restore mends it."
+    echo "A snapshot of the file has the fault, too, and our restore mends it."
     restore_with "$official/etcdutl" bad.db
     try_etcd
     equal "$has_panicked" true
@@ -133,17 +131,11 @@ check_each_way() {
     etcd_goes_on "$written"
 }
 
-builds=0
-for released in "$official"/quorate/*; do
-    if ! says 'quorate Version: 0.2.0' "$released" --version; then continue; fi
-    builds=$((builds + 1))
-    echo "From $released to etcd 3.7."
-    successor=$official/etcd
-    hold=()
-    check_each_way
-    echo "From $released to etcd 3.5."
-    successor=$official/etcd-3.5.37
-    hold=(--max-cluster-version=3.5)
-    check_each_way
-done
-equal "$builds" 2
+echo "To etcd 3.7."
+successor=$official/etcd
+hold=()
+check_each_way 3.7
+echo "To etcd 3.5."
+successor=$official/etcd-3.5.37
+hold=(--max-cluster-version=3.5)
+check_each_way 3.5

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Under writes, three members of an earlier release are replaced one at a time, and then put back, as docs/tasks/upgrade.md says.
 # Not with etcd: it is about quorate's own releases.
+mapfile -t releases <"$(dirname "$0")/../../../.ci/releases.txt"
 . "$(dirname "$0")/../lib.sh"
 flags=(--self-heal --snapshot-count 20 --snapshot-catchup-entries 5)
 cluster_of 1 2 3
@@ -17,7 +18,8 @@ has_written() { (($(wc -l <acknowledged) >= $1)); }
 wait_for_writes() { eventually has_written $(($(wc -l <acknowledged) + 25)); }
 is_ready() { [[ $(status "$(client_url "$1")/readyz?include=redundancy") == 200 ]]; }
 
-for released in "$official"/quorate/*; do
+for commit in "${releases[@]}"; do
+    released=$official/quorate/$commit
     "$released" --version
     for number in 1 2 3; do member "$number" "$released" "${flags[@]}"; done
     up 1 2 3
