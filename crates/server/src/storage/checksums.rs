@@ -1,4 +1,4 @@
-//! Adds checksums to a database that etcd or an earlier release wrote, and logs the progress.
+//! Adds checksums to a database that has none, such as etcd's, and logs the progress.
 
 use std::time::{Duration, Instant};
 

@@ -32,6 +32,7 @@ pub(crate) const SLOW_LEASE: i64 = 3;
 pub(crate) struct Recorder {
     events: Sender<Event>,
     pub(crate) is_full: AtomicBool,
+    pub(crate) has_lacked_disk_space: AtomicBool,
     /// How many more times it pauses an append stream.
     pub(crate) pauses_left: AtomicUsize,
     pub(crate) slow_keep_alives: Mutex<Vec<oneshot::Sender<Result<i64, LeaseRefusal>>>>,
@@ -54,6 +55,10 @@ impl Owner for Recorder {
         let pauses = self.pauses_left.load(Ordering::Relaxed) > 0;
         self.pauses_left.fetch_sub(usize::from(pauses), Ordering::Relaxed);
         pauses
+    }
+
+    fn snapshot_found_no_room(&self) {
+        self.has_lacked_disk_space.store(true, Ordering::Relaxed);
     }
 
     fn introduction(&self) -> Bytes {
@@ -163,6 +168,7 @@ impl Node {
         let owner = Arc::new(Recorder {
             events: sender,
             is_full: AtomicBool::new(false),
+            has_lacked_disk_space: AtomicBool::new(false),
             pauses_left: AtomicUsize::new(0),
             slow_keep_alives: Mutex::default(),
             introduction: Mutex::default(),

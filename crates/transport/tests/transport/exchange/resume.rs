@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
@@ -183,6 +184,7 @@ fn a_receiver_with_a_full_disk_explains_keeps_its_data_and_takes_the_snapshot_la
         response.contains("the disk is too full") && response.contains("Free space"),
         "{response}"
     );
+    assert!(two.owner.has_lacked_disk_space.load(Ordering::Relaxed));
     two.wait_files(&["db"]);
     two.wait_no_message();
     assert_eq!(read(&two.disk, "/member/snap/db"), b"own data");
