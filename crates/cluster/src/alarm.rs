@@ -6,9 +6,8 @@ use std::ops::ControlFlow;
 use api::etcdserverpb::AlarmMember;
 use backend::{Backend, Bucket};
 use bytes::Bytes;
-use prost::Message;
 
-use crate::RestoreError;
+use crate::persist::{RestoreError, decode_alarm, encode_alarm};
 
 /// The value of an alarm's record while it is [lapsed](Alarms::is_lapsed). etcd writes no value,
 /// and reads none.
@@ -38,17 +37,19 @@ impl Alarms {
     pub fn restore(backend: &Backend) -> Result<Self, RestoreError> {
         let mut alarms = Self::default();
         let mut corrupted_key = None;
-        backend.reader().scan(Bucket::Alarm, &[], &[], 0, |key, value| match decode(key) {
-            Some(AlarmMember { member_id, alarm }) => {
-                alarms.raised.insert(RaisedAlarm { alarm_type: alarm, member_id });
-                if value == LAPSED {
-                    alarms.lapsed.insert(alarm);
+        backend.reader().scan(Bucket::Alarm, &[], &[], 0, |key, value| {
+            match decode_alarm(key) {
+                Some(AlarmMember { member_id, alarm }) => {
+                    alarms.raised.insert(RaisedAlarm { alarm_type: alarm, member_id });
+                    if value == LAPSED {
+                        alarms.lapsed.insert(alarm);
+                    }
+                    ControlFlow::Continue(())
                 }
-                ControlFlow::Continue(())
-            }
-            None => {
-                corrupted_key = Some(format!("{key:x?}"));
-                ControlFlow::Break(())
+                None => {
+                    corrupted_key = Some(format!("{key:x?}"));
+                    ControlFlow::Break(())
+                }
             }
         })?;
         match corrupted_key {
@@ -66,7 +67,7 @@ impl Alarms {
         let is_new = self.raised.insert(RaisedAlarm { alarm_type: alarm, member_id });
         if is_new {
             let value = if self.is_lapsed(alarm) { LAPSED } else { b"" };
-            backend.put(Bucket::Alarm, &encode(member_id, alarm), Bytes::from_static(value));
+            backend.put(Bucket::Alarm, &encode_alarm(member_id, alarm), Bytes::from_static(value));
         }
         is_new
     }
@@ -75,7 +76,7 @@ impl Alarms {
     pub fn deactivate(&mut self, member_id: u64, alarm: i32, backend: &mut Backend) -> bool {
         let was_raised = self.raised.remove(&RaisedAlarm { alarm_type: alarm, member_id });
         if was_raised {
-            backend.delete(Bucket::Alarm, &encode(member_id, alarm));
+            backend.delete(Bucket::Alarm, &encode_alarm(member_id, alarm));
         }
         if !self.is_raised(alarm) {
             self.lapsed.remove(&alarm);
@@ -89,7 +90,7 @@ impl Alarms {
         let others = self.raised.iter().filter(|raised| raised.alarm_type != changed);
         for &RaisedAlarm { alarm_type: alarm, member_id } in others {
             self.lapsed.insert(alarm);
-            backend.put(Bucket::Alarm, &encode(member_id, alarm), Bytes::from_static(LAPSED));
+            backend.put(Bucket::Alarm, &encode_alarm(member_id, alarm), Bytes::from_static(LAPSED));
         }
     }
 
@@ -121,44 +122,39 @@ impl Alarms {
     }
 }
 
-/// The key of an alarm in the backend.
-fn encode(member_id: u64, alarm: i32) -> Vec<u8> {
-    AlarmMember { member_id, alarm }.encode_to_vec()
-}
-
-/// Decodes the member and the type of an alarm. `None` if [`encode`] gives other bytes, which etcd
-/// has never written and which [`Alarms::deactivate`] could not delete.
-pub(crate) fn decode(key: &[u8]) -> Option<AlarmMember> {
-    let decoded = AlarmMember::decode(key).ok()?;
-    if encode(decoded.member_id, decoded.alarm) == key { Some(decoded) } else { None }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::{any, prop_assert_eq, proptest};
+
+    use super::*;
 
     #[test]
     fn bytes_of_etcd() {
-        assert_eq!(encode(300, 1), [0x08, 0xac, 0x02, 0x10, 0x01]);
-        assert_eq!(encode(0, 2), [0x10, 0x02]);
-        assert!(encode(0, 0).is_empty());
-        assert_eq!(encode(1, -1), [0x08, 1, 0x10, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]);
-        assert_eq!(decode(&[0x08]), None);
-        assert_eq!(decode(&[0x1a, 0x00]), None);
-        assert_eq!(decode(&[0x08, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]), None);
+        assert_eq!(encode_alarm(300, 1), [0x08, 0xac, 0x02, 0x10, 0x01]);
+        assert_eq!(encode_alarm(0, 2), [0x10, 0x02]);
+        assert!(encode_alarm(0, 0).is_empty());
+        assert_eq!(
+            encode_alarm(1, -1),
+            [0x08, 1, 0x10, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]
+        );
+        assert_eq!(decode_alarm(&[0x08]), None);
+        assert_eq!(decode_alarm(&[0x1a, 0x00]), None);
+        assert_eq!(
+            decode_alarm(&[0x08, 255, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]),
+            None
+        );
     }
 
     proptest! {
         #[test]
         fn round_trip(member_id: u64, alarm: i32) {
             let expected = AlarmMember { member_id, alarm };
-            prop_assert_eq!(decode(&encode(member_id, alarm)), Some(expected));
+            prop_assert_eq!(decode_alarm(&encode_alarm(member_id, alarm)), Some(expected));
         }
 
         #[test]
         fn decoding_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
-            let _ = decode(&bytes);
+            let _ = decode_alarm(&bytes);
         }
     }
 }

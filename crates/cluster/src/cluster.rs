@@ -4,28 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backend::{Backend, Bucket};
-use bytes::Bytes;
 use raft::ConfState;
 
-use crate::denylist::DENYLIST_KEY;
-use crate::persist::{self, RestoreError};
-use crate::proposal::{is_version_decided, learner_limit};
-use crate::releases::{LAST_ALARM_DECIDES, OLD_ENTRIES_REPLAYED};
+use crate::persist::{self, DENYLIST_KEY, Downgrade, RestoreError};
+use crate::releases::{
+    LAST_ALARM_DECIDES, OLD_ENTRIES_REPLAYED, is_version_decided, learner_limit,
+};
 use crate::{Attributes, Member, Version};
 
-/// The value of each record in bucket `members_removed`, whose keys are IDs.
-pub const MEMBERS_REMOVED_VALUE: &[u8] = b"removed";
 /// How many learners a cluster may have, unless `--max-learners` says otherwise.
 const LEARNERS_MAX: usize = 1;
-
-/// The state of a downgrade of the cluster to an older version.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Downgrade {
-    /// The target version, like `3.6.0`; empty if not enabled.
-    pub target_version: String,
-    /// Whether a downgrade is in progress.
-    pub enabled: bool,
-}
 
 /// The members and the version of the cluster.
 #[derive(Clone, Debug, Default)]
@@ -240,11 +228,6 @@ impl Cluster {
             persist::save_member(member, backend);
         }
         Ok(())
-    }
-
-    /// Encodes the membership as JSON of etcd's v2 store, which is the data of a `.snap` file.
-    pub fn v2_snapshot(&self) -> Bytes {
-        crate::v2store::encode(self).into()
     }
 }
 

@@ -13,10 +13,9 @@ use raft::{ConfChange, ConfChangeType};
 use serde::Deserialize;
 
 use crate::json::put_strings;
+use crate::persist::DENYLIST_KEY;
 use crate::{Cluster, JsonError, RestoreError, members_from_json, members_to_json};
 
-/// The key in bucket `cluster`.
-pub(crate) const DENYLIST_KEY: &[u8] = b"barredPeerURLs";
 /// The context of a removal that denylists the member's peer URLs.
 pub(crate) const PERMANENT: &[u8] = b"for good";
 

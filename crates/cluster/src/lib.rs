@@ -33,7 +33,7 @@ mod v2store;
 mod version;
 
 pub use alarm::Alarms;
-pub use cluster::{Cluster, Downgrade, MEMBERS_REMOVED_VALUE};
+pub use cluster::Cluster;
 pub use conf_change::{ConfChangeError, MembershipChange};
 pub use contact::Contact;
 pub use denylist::removal;
@@ -44,12 +44,13 @@ pub use member::{
 };
 pub use names::Names;
 pub use persist::{
-    CONF_STATE_KEY, RestoreError, conf_state_from_json, conf_state_of, conf_state_to_json,
-    is_auth_enabled, is_loadable, load_conf_state, load_members, load_storage_version,
-    load_version, save_conf_state, save_storage_version,
+    CONF_STATE_KEY, Downgrade, MEMBERS_REMOVED_VALUE, RestoreError, conf_state_from_json,
+    conf_state_of, conf_state_to_json, is_auth_enabled, is_loadable, load_conf_state, load_members,
+    load_storage_version, load_version, save_conf_state, save_storage_version,
 };
-pub use proposal::{PeerRelease, ProposalError, check_room_for_learner, learner_limit};
+pub use proposal::{PeerRelease, ProposalError, check_room_for_learner};
 pub use reconfiguration::{Connected, ReconfigurationError};
+pub use releases::learner_limit;
 pub use repair::{Correction, LoggedMembers};
 pub use restart_readiness::ReadyPeer;
 pub use urls::{InitialError, Url};

@@ -3,20 +3,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use api::etcdserverpb::AlarmMember;
 use backend::{AUTH_ENABLED_KEY, Backend, Bucket, Reader};
 use bytes::Bytes;
 use known_bugs::known_bug;
+use prost::Message;
 use raft::ConfState;
 use serde::Deserialize;
 
 use crate::json::put_string;
-use crate::{Downgrade, JsonError, MEMBERS_REMOVED_VALUE, Member, Url, Version, alarm, hex};
+use crate::{JsonError, Member, Url, Version, hex};
 
 pub(crate) const CLUSTER_VERSION_KEY: &[u8] = b"clusterVersion";
 const DOWNGRADE_KEY: &[u8] = b"downgrade";
 /// The key in bucket `meta` for Raft's configuration, which is stored as JSON.
 pub const CONF_STATE_KEY: &[u8] = b"confState";
 const STORAGE_VERSION_KEY: &[u8] = b"storageVersion";
+/// The key of the [denylist](crate::denylist) in bucket `cluster`.
+pub(crate) const DENYLIST_KEY: &[u8] = b"barredPeerURLs";
+/// The value of each record in bucket `members_removed`, whose keys are IDs.
+pub const MEMBERS_REMOVED_VALUE: &[u8] = b"removed";
+
+/// The state of a downgrade of the cluster to an older version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Downgrade {
+    /// The target version, like `3.6.0`; empty if not enabled.
+    pub target_version: String,
+    /// Whether a downgrade is in progress.
+    pub enabled: bool,
+}
 
 /// Why the membership could not be read; the caller stops the process.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +56,18 @@ fn corrupted(bucket: &'static str, key: &[u8], reason: impl ToString) -> Restore
     RestoreError::Corrupted { bucket, key, reason: reason.to_string() }
 }
 
+/// The key of an alarm in the backend.
+pub(crate) fn encode_alarm(member_id: u64, alarm: i32) -> Vec<u8> {
+    AlarmMember { member_id, alarm }.encode_to_vec()
+}
+
+/// Decodes the member and the type of an alarm. `None` if [`encode_alarm`] gives other bytes, which etcd
+/// has never written and which [`Alarms::deactivate`](crate::Alarms::deactivate) could not delete.
+pub(crate) fn decode_alarm(key: &[u8]) -> Option<AlarmMember> {
+    let decoded = AlarmMember::decode(key).ok()?;
+    if encode_alarm(decoded.member_id, decoded.alarm) == key { Some(decoded) } else { None }
+}
+
 fn parse_member_key(key: &[u8]) -> Result<u64, String> {
     let id = std::str::from_utf8(key).ok().and_then(|key| u64::from_str_radix(key, 16).ok());
     id.ok_or_else(|| "failed to parse member id from key".to_owned())
@@ -62,7 +89,7 @@ pub fn is_loadable(bucket: Bucket, key: &[u8], value: &[u8]) -> bool {
         (Bucket::Members, _) => parse_member(key, value)
             .is_ok_and(|(id, member)| id != 0 && Url::parse_all(&member.peer_urls).is_ok()),
         (Bucket::MembersRemoved, _) => parse_member_key(key).is_ok(),
-        (Bucket::Alarm, _) => alarm::decode(key).is_some(),
+        (Bucket::Alarm, _) => decode_alarm(key).is_some(),
         (Bucket::Cluster, CLUSTER_VERSION_KEY) => parse_version(value).is_some_and(is_known),
         (Bucket::Cluster, DOWNGRADE_KEY) => parse_downgrade(value).is_ok(),
         // etcd treats an unparsable storage version as missing.

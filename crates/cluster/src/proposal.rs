@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use known_bugs::known_bug;
 use raft::{ConfChange, ConfChangeType};
 
-use crate::releases::{ONE_LEARNER, UPDATE_REPLAYED, UnsafeRelease};
+use crate::releases::{UPDATE_REPLAYED, UnsafeRelease, is_version_decided, learner_limit};
 use crate::{Cluster, ConfChangeError, Member, Version};
 
 /// What another member runs, according to its `/version` endpoint.
@@ -61,22 +61,6 @@ pub enum ProposalError {
         "the peer URLs of a learner cannot be updated while the cluster's version is below 3.7; remove the learner and add it again"
     )]
     LearnerUpdate,
-}
-
-/// How many learners a member with this `--max-learners` accepts in a cluster of this version.
-#[must_use]
-pub fn learner_limit(version: Option<Version>, max_learners: usize) -> usize {
-    if known_bug!("second-learner-accepted") {
-        return max_learners;
-    }
-    // A new cluster has no version, or 3.0. Its members must be able to add learners.
-    let is_fixed = is_version_decided(version) && ONE_LEARNER.concerns(version);
-    if is_fixed { 1 } else { max_learners }
-}
-
-/// Whether this is the version of a cluster whose leader has once heard from all members.
-pub(crate) fn is_version_decided(version: Option<Version>) -> bool {
-    version >= Some(Version::STORAGE_MIN)
 }
 
 /// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and

@@ -11,6 +11,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use known_bugs::known_bug;
+
 use crate::Version;
 
 /// The newest release of each minor version that can be in a cluster with this one. [`DIFFERENCES`]
@@ -333,6 +335,22 @@ impl fmt::Display for UnsafeRelease {
             "etcd {release} applies some writes differently from quorate; upgrade it to {safe} or later"
         )
     }
+}
+
+/// How many learners a member with this `--max-learners` accepts in a cluster of this version.
+#[must_use]
+pub fn learner_limit(version: Option<Version>, max_learners: usize) -> usize {
+    if known_bug!("second-learner-accepted") {
+        return max_learners;
+    }
+    // A new cluster has no version, or 3.0. Its members must be able to add learners.
+    let is_fixed = is_version_decided(version) && ONE_LEARNER.concerns(version);
+    if is_fixed { 1 } else { max_learners }
+}
+
+/// Whether this is the version of a cluster whose leader has once heard from all members.
+pub(crate) fn is_version_decided(version: Option<Version>) -> bool {
+    version >= Some(Version::STORAGE_MIN)
 }
 
 #[cfg(test)]

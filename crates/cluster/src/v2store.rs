@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use serde::Deserialize;
 
 use crate::json::put_string;
@@ -35,7 +36,14 @@ struct Store {
     creates: u64,
 }
 
-pub(crate) fn encode(cluster: &Cluster) -> String {
+impl Cluster {
+    /// Encodes the membership as JSON of etcd's v2 store, which is the data of a `.snap` file.
+    pub fn v2_snapshot(&self) -> Bytes {
+        encode(self).into()
+    }
+}
+
+fn encode(cluster: &Cluster) -> String {
     let mut store = Store::new();
     for member in cluster.members() {
         let dir = format!("/0/members/{:x}", member.id);

@@ -16,6 +16,7 @@ mod filter;
 mod lag;
 pub mod lost;
 mod member_list;
+mod plan;
 mod rejection;
 mod report;
 mod shortage;

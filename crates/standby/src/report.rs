@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{Contact, hex, hex_id, is_majority};
 use serde::{Deserialize, Serialize};
 
-use crate::takeover::Plan;
+use crate::plan::Plan;
 use crate::{Announcement, FailoverRejection, Listing, MemberEntry, Shortage};
 
 /// The state of a member with `--standby`, as `/standby` reports it.
