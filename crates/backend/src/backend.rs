@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
-use platform::Disk;
+use platform::{Disk, Open};
 
 use crate::reader::Layers;
 use crate::token_bucket::{SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, TokenBucket};
@@ -142,21 +142,36 @@ impl Backend {
         path: &Path,
         options: Options,
     ) -> Result<(Self, Committer<D>), Error> {
+        let file = bolt::open_locked(&disk, path, Open::Create(bolt::FILE_MODE))?;
+        Self::in_locked_file(disk, Arc::new(file), path, options)
+    }
+
+    /// Like [`Backend::open`]; see [`bolt::Db::in_locked_file`].
+    pub fn in_locked_file<D: Disk>(
+        disk: D,
+        file: Arc<D::File>,
+        path: &Path,
+        options: Options,
+    ) -> Result<(Self, Committer<D>), Error> {
         let bolt_options = bolt::Options {
             no_sync: options.no_sync,
             map_bytes: options.map_bytes,
             alloc_bytes: options.alloc_bytes,
             ..bolt::Options::default()
         };
-        let db = bolt::Db::open(disk.clone(), path, bolt_options)?;
+        let db = bolt::Db::in_locked_file(disk.clone(), file, path, bolt_options)?;
         db.sync_inherited()?;
-        let file = db.begin_read();
+        Ok((Self::of_file(db.begin_read(), options)?, Committer::new(disk, db)))
+    }
+
+    /// A backend without a [`Committer`], whose writes stay in memory.
+    pub fn of_file(file: bolt::ReadTx, options: Options) -> Result<Self, Error> {
         let consistent_index = ConsistentIndex::of_file(&file)?;
         let mut missing_buckets = 0;
         for bucket in Bucket::ALL {
             missing_buckets += usize::from(file.bucket(bucket.name())?.is_none());
         }
-        let backend = Self {
+        Ok(Self {
             reader: Reader::of_file(file),
             options,
             pending: missing_buckets,
@@ -177,8 +192,7 @@ impl Backend {
             frozen_consistent_index: consistent_index,
             last_request: None,
             verified_leaves: None,
-        };
-        Ok((backend, Committer::new(disk, db)))
+        })
     }
 
     /// Sends the result of [`Reader::scan_at_start`] along with the next batch. The first commit

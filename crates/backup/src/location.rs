@@ -9,6 +9,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use platform::fs::{self, Stat as _};
 use platform::{Disk, OsDisk};
+use replica::data_dir::DataDir;
 use url::{Host, Url};
 
 use crate::name::OWNER;
@@ -124,8 +125,11 @@ fn check_store_dir(path: &Path) -> Result<()> {
         )
         .into());
     }
-    let is_member = |dir: &Path| dir.ends_with("member") && dir.join("snap").is_directory();
-    if is_member(&path.join("member")) || existing.ancestors().any(is_member) {
+    let files = |dir: &Path| DataDir::new(OsDisk, dir, None);
+    let is_in_member = |dir: &Path| {
+        files(dir).snap_dir().is_directory() && existing.starts_with(files(dir).member_dir())
+    };
+    if files(path).snap_dir().is_directory() || existing.ancestors().any(is_in_member) {
         return Err("it belongs to the data directory of a member, and would be lost with it. Name another directory".into());
     }
     Ok(())

@@ -19,6 +19,8 @@ use crate::shape::scan_tree;
 use crate::write::WriteTx;
 use crate::{Error, FreePages, Leaves, MalformedPage};
 
+/// The permissions of a new file.
+pub const FILE_MODE: u32 = 0o600;
 /// The number of pages in a new file.
 const INITIAL_PAGES: u64 = 4;
 
@@ -74,30 +76,30 @@ pub struct Db<D: Disk> {
 impl<D: Disk> Db<D> {
     /// Opens the database at `path`, or creates it. Reads only its meta pages.
     pub fn open(disk: D, path: &Path, options: Options) -> Result<Self, Error> {
-        let file = open_locked(&disk, path, Open::Create(0o600))?;
-        Self::in_locked_file(disk, file, path, options)
+        let file = open_locked(&disk, path, Open::Create(FILE_MODE))?;
+        Self::in_locked_file(disk, Arc::new(file), path, options)
     }
 
     /// Like [`Db::open`], for a file that is open for reading and writing. It need not have a name
     /// any more.
     pub fn in_file(disk: D, file: D::File, path: &Path, options: Options) -> Result<Self, Error> {
         check_lock(file.try_lock(), path)?;
-        Self::in_locked_file(disk, file, path, options)
+        Self::in_locked_file(disk, Arc::new(file), path, options)
     }
 
-    fn in_locked_file(
+    /// Like [`Db::open`], for a file from [`open_locked`]. No view of it may be in use.
+    pub fn in_locked_file(
         disk: D,
-        file: D::File,
+        file: Arc<D::File>,
         path: &Path,
         options: Options,
     ) -> Result<Self, Error> {
-        if is_uninitialised(&file, path)? {
-            initialise(&file, path, &options)?;
+        if is_uninitialised(&*file, path)? {
+            initialise(&*file, path, &options)?;
             let parent = path.parent().unwrap_or(Path::new("."));
             disk.sync_dir_if_possible(parent).map_err(Error::disk("sync folder", parent))?;
         }
         let path = Arc::new(path.to_owned());
-        let file = Arc::new(file);
         let (pages, file_len) = open_pages(&file, &path, options.map_bytes)?;
         let has_stale_readers = file.is_read_elsewhere().map_err(Error::disk("lock", &path))?;
         Ok(Self {
@@ -373,11 +375,6 @@ pub fn open_read_only<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
     read_file(open_locked(disk, path, Open::Read)?, path)
 }
 
-/// Like [`open_read_only`], for [`ReadTx::repair`]. The file stays locked against readers, too.
-pub fn open_for_repair<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
-    read_file(open_locked(disk, path, Open::ReadWrite)?, path)
-}
-
 /// Opens and locks a database file without reading it. The lock is shared with [`Open::Read`].
 pub fn open_locked<D: Disk>(disk: &D, path: &Path, how: Open) -> Result<D::File, Error> {
     let file = disk.open(path, how).map_err(Error::disk("open", path))?;
@@ -390,7 +387,17 @@ pub fn open_locked<D: Disk>(disk: &D, path: &Path, how: Open) -> Result<D::File,
 /// Opens a view of the database in an open file, which need not have a name. It takes no lock, so
 /// nothing may write to the file. Errors call it `path`.
 pub fn read_file(file: impl File, path: &Path) -> Result<ReadTx, Error> {
-    let (pages, _) = open_pages(&Arc::new(file), &Arc::new(path.to_owned()), 0)?;
+    view(&Arc::new(file), path)
+}
+
+/// Like [`read_file`], for a file from [`open_locked`] that may become a [`Db`] later. Returns
+/// `None` if that would create the database first.
+pub fn read_if_initialised(file: &Arc<impl File>, path: &Path) -> Result<Option<ReadTx>, Error> {
+    if is_uninitialised(&**file, path)? { Ok(None) } else { view(file, path).map(Some) }
+}
+
+fn view(file: &Arc<impl File>, path: &Path) -> Result<ReadTx, Error> {
+    let (pages, _) = open_pages(file, &Arc::new(path.to_owned()), 0)?;
     Ok(ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default()))
 }
 

@@ -71,7 +71,7 @@ mod write;
 pub use check::{Scope, check, check_scope};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
-pub use db::{Db, Options, open_for_repair, open_locked, open_read_only, read_file};
+pub use db::{Db, FILE_MODE, Options, open_locked, open_read_only, read_file, read_if_initialised};
 pub use error::{Corruption, Error};
 pub use free_pages::FreePages;
 pub use freelist::free_pages;

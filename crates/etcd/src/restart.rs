@@ -11,8 +11,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, io, process};
 
+use platform::OsDisk;
 use platform::Program;
 use platform::fs::{self, Stat as _};
+use replica::data_dir::DataDir;
 use server::tls;
 use settings::{Given, Source, Values};
 use tracing::{error, warn};
@@ -194,8 +196,9 @@ pub(crate) fn enforce_same_cluster(options: &mut Options) -> Result<(), String> 
 
 /// Whether a member has run in this directory, and it is the `previous` one if that is known.
 fn is_same_data_dir(path: &Path, previous: Option<DirectoryId>, self_heal: bool) -> bool {
+    let files = DataDir::new(OsDisk, path, None);
     // Self-healing recreates a directory that was deleted while the member was running.
-    let is_emptied = self_heal && !path.join("member/snap/db").is_present();
+    let is_emptied = self_heal && !files.database_path().is_present();
     let is_same = |previous: DirectoryId| {
         directory_id(path).is_some_and(|id| {
             let (device, _) = id;
@@ -203,7 +206,7 @@ fn is_same_data_dir(path: &Path, previous: Option<DirectoryId>, self_heal: bool)
             id == previous || (is_emptied && device == previous_device)
         })
     };
-    if !path.join("member").is_directory() {
+    if !files.member_dir().is_directory() {
         return false;
     }
     match previous {

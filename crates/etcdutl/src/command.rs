@@ -17,7 +17,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use cobra::{Input, Shell};
+use platform::OsDisk;
 use platform::fs::Stat as _;
+use replica::data_dir::DataDir;
 use stdio::output;
 
 pub(crate) use self::advice::words;
@@ -78,7 +80,16 @@ fn path(bytes: &[u8]) -> &Path {
 /// The database that the first argument names, which may be its data directory.
 fn db_path(input: &Input) -> PathBuf {
     let path = path(&input.args[0]);
-    if path.is_directory() { crate::database::db_path(path) } else { path.to_owned() }
+    if path.is_directory() {
+        crate::database::data_dir(path).database_path()
+    } else {
+        path.to_owned()
+    }
+}
+
+/// The layout of the data directory at `path`, for a command with `--wal-dir`.
+fn data_dir(input: &Input, path: &Path) -> DataDir<OsDisk> {
+    DataDir::new(OsDisk, path, path_flag(input, "wal-dir"))
 }
 
 /// The path in a flag; `None` if it is empty.

@@ -1,7 +1,7 @@
 //! Opens database files: waits for their lock, and checks their pages before a command relies on
 //! them.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
@@ -9,8 +9,9 @@ use backend::{Backend, Bucket, Committer};
 use bolt::raw::RawFile;
 use cobra::Input;
 use platform::fs::{self, Stat as _};
-use platform::{Open, OsDisk, OsFile};
-use wal::snap::Snapshotter;
+use platform::{OsDisk, OsFile};
+use replica::data_dir::DataDir;
+use replica::survey::{Access, Cause, Locked, Refusal};
 
 use crate::failure::{Failure, Result};
 use crate::{corruption, log, progress};
@@ -18,18 +19,9 @@ use crate::{corruption, log, progress};
 /// The delay between two attempts to lock a file.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 
-pub(crate) type WalLock = wal::Lock<OsFile>;
-
-pub(crate) fn snap_dir(data_dir: &Path) -> PathBuf {
-    data_dir.join("member/snap")
-}
-
-pub(crate) fn wal_dir(data_dir: &Path) -> PathBuf {
-    data_dir.join("member/wal")
-}
-
-pub(crate) fn db_path(data_dir: &Path) -> PathBuf {
-    snap_dir(data_dir).join("db")
+/// The layout of the data directory at `path`, with its WAL in the default place.
+pub(crate) fn data_dir(path: &Path) -> DataDir<OsDisk> {
+    DataDir::new(OsDisk, path, None)
 }
 
 /// Warns if a new database could not be given the owner of the old one. `file` names the new
@@ -56,20 +48,25 @@ impl LockTimeout {
     ///
     /// DIFF(etcd): the upstream tool panics after the timeout, waits forever in `snapshot status`,
     /// and takes no lock in `snapshot restore`.
-    fn retry<T>(self, open: impl Fn() -> std::result::Result<T, backend::Error>) -> Result<T> {
+    fn retry<T>(
+        self,
+        path: &Path,
+        open: impl Fn() -> std::result::Result<T, Refusal>,
+    ) -> Result<T> {
         let started_at = Instant::now();
         progress::step("waiting for the lock of the database", || {
             loop {
                 match open() {
-                    Err(backend::Error::Bolt(error @ bolt::Error::Locked(_))) => {
+                    Err(Refusal::InUse(_)) => {
                         if self.0.is_some_and(|timeout| started_at.elapsed() >= timeout) {
+                            let error = bolt::Error::Locked(path.to_owned());
                             let advice =
                                 "Stop the member first, or use etcdctl on the running member.";
                             return Err(Failure::from(error).with_advice(advice));
                         }
                         thread::sleep(LOCK_RETRY);
                     }
-                    Err(backend::Error::Bolt(error @ bolt::Error::Corrupted(_))) => {
+                    Err(Refusal::Corrupted(Cause::Database(error))) => {
                         return Err(Failure::from(error).with_commands(corruption::unreadable));
                     }
                     result => return Ok(result?),
@@ -93,45 +90,27 @@ fn expect_regular_file(path: &Path) -> Result {
 /// Opens any bbolt file read-only, for raw page access.
 pub(crate) fn open_raw(path: &Path, timeout: LockTimeout) -> Result<RawFile> {
     expect_regular_file(path)?;
-    timeout.retry(|| Ok(RawFile::open(&OsDisk, path)?))
+    timeout.retry(path, || Ok(RawFile::open(&OsDisk, path)?))
 }
 
-/// Locks the WAL that belongs to the database at `path`. The lock of a database is not enough: it
-/// may be missing, and etcd releases it while it replaces the file.
-fn lock_wal(path: &Path, wal_dir: &Path) -> std::result::Result<WalLock, bolt::Error> {
-    wal::lock(&OsDisk, wal_dir).map_err(|_| bolt::Error::Locked(path.to_owned()))
-}
-
-/// Waits until no member or other tool uses a data directory, and returns its locks. The database
-/// can still be read, and may be missing or corrupted.
-pub(crate) fn lock(data_dir: &Path, timeout: LockTimeout) -> Result<(Option<OsFile>, WalLock)> {
-    let path = db_path(data_dir);
-    timeout.retry(|| {
-        let file = path.is_regular_file().then(|| bolt::open_locked(&OsDisk, &path, Open::Read));
-        Ok((file.transpose()?, lock_wal(&path, &wal_dir(data_dir))?))
-    })
-}
-
-/// Locks a member's files for a repair. The database is `None` if it is missing or cannot be
-/// opened.
-pub(crate) fn open_for_repair(
-    path: &Path,
-    wal_dir: &Path,
+/// Waits until no member or other tool uses a data directory. Its files may be missing or
+/// corrupted.
+pub(crate) fn lock(
+    dir: &DataDir<OsDisk>,
+    access: Access,
     timeout: LockTimeout,
-) -> Result<(Option<bolt::ReadTx>, WalLock)> {
-    timeout.retry(|| {
-        let file = match path.is_regular_file().then(|| bolt::open_for_repair(&OsDisk, path)) {
-            Some(Err(bolt::Error::Corrupted(_))) => None,
-            file => file.transpose()?,
-        };
-        Ok((file, lock_wal(path, wal_dir)?))
-    })
+) -> Result<Locked<OsDisk>> {
+    let path = dir.database_path();
+    if path.is_present() && !path.is_directory() {
+        expect_regular_file(&path)?;
+    }
+    timeout.retry(&path, || dir.try_lock(access))
 }
 
 /// Opens any bbolt database without changing it. Its pages may be corrupted.
 pub(crate) fn open_unchecked(path: &Path, timeout: LockTimeout) -> Result<bolt::ReadTx> {
     expect_regular_file(path)?;
-    timeout.retry(|| Ok(bolt::open_read_only(&OsDisk, path)?))
+    timeout.retry(path, || Ok(bolt::open_read_only(&OsDisk, path)?))
 }
 
 /// Opens an intact etcd database without changing it. No member can start on it while the result
@@ -160,21 +139,24 @@ impl Database {
     pub(crate) fn open(path: &Path, timeout: LockTimeout) -> Result<Self> {
         // A backend would replace a missing or empty file by a new database.
         drop(open_for_reading(path, timeout)?);
-        let (backend, committer) =
-            timeout.retry(|| Backend::open(OsDisk, path, backend::Options::default()))?;
+        let (backend, committer) = timeout
+            .retry(path, || Ok(Backend::open(OsDisk, path, backend::Options::default())?))?;
         Ok(Self { backend, committer })
     }
 
     /// Like [`Database::open`], for the database of a stopped member. As a member does, it also
     /// locks the WAL, and removes temporary files.
-    pub(crate) fn open_member(data_dir: &Path, timeout: LockTimeout) -> Result<(Self, WalLock)> {
-        let path = db_path(data_dir);
+    pub(crate) fn open_member(
+        dir: &DataDir<OsDisk>,
+        timeout: LockTimeout,
+    ) -> Result<(Self, wal::Lock<OsFile>)> {
+        let path = dir.database_path();
         drop(open_for_reading(&path, timeout)?);
-        timeout.retry(|| {
+        timeout.retry(&path, || {
             let (backend, committer) = Backend::open(OsDisk, &path, backend::Options::default())?;
-            let wal_lock = lock_wal(&path, &wal_dir(data_dir))?;
+            let wal_lock = wal::lock(&OsDisk, &dir.wal_dir)?;
             // A file that stays is left to the member's next start.
-            let _ = Snapshotter::new(OsDisk, &snap_dir(data_dir)).remove_orphans();
+            let _ = dir.snapshotter().remove_orphans();
             committer.check_in_place()?;
             Ok((Self { backend, committer }, wal_lock))
         })

@@ -4,10 +4,8 @@ use std::path::Path;
 
 use backend::Reader;
 use bolt::ReadTx;
-use platform::OsDisk;
-use replica::invariants::{Directory, NewerVersion};
+use replica::survey::NewerVersion;
 
-use crate::database;
 use crate::failure::{Failure, Result};
 
 const ADVICE: &str = "No file was changed. Keep the data, and use the etcd and etcdutl of that release. \
@@ -18,13 +16,8 @@ pub(crate) fn reject_file(file: &ReadTx) -> Result {
     reject(file.path(), NewerVersion::of_database(&Reader::of_file(file.clone())))
 }
 
-/// Fails if a newer release has run on this data directory. `file` is its database, if that opens.
-pub(crate) fn reject_directory(data_dir: &Path, wal_dir: &Path, file: Option<&ReadTx>) -> Result {
-    let directory = Directory { disk: &OsDisk, snap_dir: &database::snap_dir(data_dir), wal_dir };
-    reject(data_dir, NewerVersion::of_directory(&directory, file))
-}
-
-fn reject(path: &Path, newer: Option<NewerVersion>) -> Result {
+/// Fails if `newer` was found in the file or data directory at `path`.
+pub(crate) fn reject(path: &Path, newer: Option<NewerVersion>) -> Result {
     let Some(newer) = newer else { return Ok(()) };
     let message = format!(
         "{} was written by etcd {}, a newer release whose format this etcdutl cannot check",

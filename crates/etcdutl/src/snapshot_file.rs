@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use platform::{Disk, File, Open, OsDisk, OsFile};
+use replica::data_dir::DataDir;
 
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -33,7 +34,7 @@ pub(crate) enum Trailer {
 
 impl Trailer {
     pub(crate) fn of(path: &Path) -> Result<Self> {
-        if path.ends_with(database::db_path(Path::new(""))) {
+        if DataDir::of_database(OsDisk, path, None).is_some() {
             return Ok(Self::Irrelevant);
         }
         let source = Source::open(path)?;

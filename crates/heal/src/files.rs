@@ -6,10 +6,29 @@ use std::path::PathBuf;
 use platform::{Disk, File, Open};
 use replica::FILE_MODE;
 use replica::data_dir::{CORRUPTED_QUARANTINE, DataDir, StateFile};
+use replica::survey::{Access, Refusal};
 
 use crate::History;
 use crate::journal::{Journal, Stage};
 use crate::local_data::{add_missing_checksum, last_applied};
+
+/// Whether a refusal proves that data is lost, so that the member may be repaired or replaced. New
+/// data would not fix a failing disk, a wrong flag or a mixed-up volume, and must not replace the
+/// files of another release.
+#[must_use]
+pub fn is_data_loss(refusal: &Refusal) -> bool {
+    match refusal {
+        Refusal::Corrupted(_) | Refusal::Behind { .. } | Refusal::Ahead { .. } => true,
+        Refusal::InUse(_)
+        | Refusal::Disk(_)
+        | Refusal::Newer(_)
+        | Refusal::Older(_)
+        | Refusal::Foreign(_)
+        | Refusal::LostWal { .. }
+        | Refusal::CommitBeyondWal { .. }
+        | Refusal::NoMemberId => false,
+    }
+}
 
 /// Why a member stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +78,7 @@ impl<D: Disk> HealFiles<D> {
     /// If the disk fails.
     pub fn history(&self) -> io::Result<History> {
         let mut history = self.load()?.meta.history;
-        let file = bolt::open_read_only(&self.0.disk, &self.0.database_path()).ok();
+        let file = self.0.try_lock(Access::Read).ok().and_then(|locked| locked.database().ok()?);
         let applied = file.and_then(|file| last_applied(&backend::Reader::of_file(file)));
         add_missing_checksum(&mut history, &self.0, applied);
         Ok(history)

@@ -23,7 +23,7 @@ pub fn check_database(reader: &mvcc::Reader, revisions: &[i64]) -> Result<Vec<Kv
     reader.backend().snapshot().forget_corruption();
     let hashes = revisions.iter().map_while(|revision| local_hash(reader, *revision).transpose());
     let hashes = hashes.collect::<Result<_, _>>()?;
-    check_all_pages(reader.backend())?;
+    check_all_pages(reader.backend()).map_err(|error| error.to_string())?;
     Ok(hashes)
 }
 

@@ -8,6 +8,7 @@ use platform::Disk;
 use raft::EntryId;
 use replica::boot::check_all_pages;
 use replica::data_dir::DataDir;
+use replica::survey::{Survey, WalContents};
 
 use crate::History;
 
@@ -44,14 +45,10 @@ pub(crate) struct IntactWal {
 
 impl LocalData {
     /// Returns `None` if there is neither a WAL nor a database that has applied an entry.
-    pub(crate) fn read<D: Disk>(files: &DataDir<D>, history: &History) -> io::Result<Option<Self>> {
+    pub(crate) fn read<D: Disk>(survey: &Survey<D>, history: &History) -> io::Result<Option<Self>> {
+        let files = &survey.dir;
         let mut local_data = Self { history: history.clone(), revision: 1, ..Self::default() };
-        let database = bolt::open_read_only(&files.disk, &files.database_path());
-        let is_locked = matches!(database, Err(bolt::Error::Locked(_)));
-        if is_locked {
-            return Err(io::Error::other("another process uses the database"));
-        }
-        let reader = database.ok().map(backend::Reader::of_file);
+        let reader = survey.readable_database().cloned().map(backend::Reader::of_file);
         add_missing_checksum(
             &mut local_data.history,
             files,
@@ -59,8 +56,11 @@ impl LocalData {
         );
         let applied = reader.and_then(|reader| local_data.read_database(&reader));
         if files.has_wal().map_err(io::Error::other)? {
-            local_data.read_wal(files, applied);
-            local_data.wal = local_data.intact_wal(files);
+            // A survey may have skipped the oldest segments, which must be intact, too.
+            let snapshots = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default();
+            local_data.read_wal(files, &snapshots, applied);
+            let wal = survey.readable_wal().filter(|_| !snapshots.is_empty());
+            local_data.wal = wal.and_then(|wal| local_data.intact_wal(wal));
         } else if applied.is_none_or(|applied| applied.index == 0) && local_data.revision == 1 {
             return Ok(None);
         }
@@ -72,18 +72,13 @@ impl LocalData {
         self.history.is_restored() && self.wal.as_ref().is_none_or(|wal| wal.last_term <= 1)
     }
 
-    fn intact_wal<D: Disk>(&self, files: &DataDir<D>) -> Option<IntactWal> {
-        let snapshot = wal::valid_snapshots(&files.disk, &files.wal_dir).ok()?.pop()?;
-        let replay = wal::open_for_read(&files.disk, &files.wal_dir, &snapshot).ok()?;
-        let start = EntryId { term: snapshot.term, index: snapshot.index };
-        let last = replay.entries.last().map_or(start, raft::Entry::id);
+    fn intact_wal(&self, wal: &WalContents) -> Option<IntactWal> {
+        let last = wal.last();
         let is_complete = last.index >= self.history.last_index().max(1)
             && last.term >= self.history.last_term()
             && self.history.rewrites() == 0;
-        if !is_complete {
-            return None;
-        }
-        Some(IntactWal { ids: replay.metadata, snapshot, last_term: last.term })
+        let ids = wal.replay().metadata;
+        is_complete.then(|| IntactWal { ids, snapshot: wal.snapshot.clone(), last_term: last.term })
     }
 
     /// Returns the last entry that the database has applied.
@@ -105,8 +100,12 @@ impl LocalData {
     }
 
     /// Adds the committed entries after the database's, or else after the last snapshot.
-    fn read_wal<D: Disk>(&mut self, files: &DataDir<D>, applied: Option<EntryId>) {
-        let snapshots = wal::valid_snapshots(&files.disk, &files.wal_dir).unwrap_or_default();
+    fn read_wal<D: Disk>(
+        &mut self,
+        files: &DataDir<D>,
+        snapshots: &[wal::SnapshotRecord],
+        applied: Option<EntryId>,
+    ) {
         let applied = applied.unwrap_or_default();
         let snapshot = snapshots.last().filter(|snapshot| snapshot.index > applied.index);
         let after = snapshot
@@ -192,7 +191,9 @@ mod tests {
             let (files, mut replay) = empty_wal();
             let entry = Entry { term: 1, index: 1, data: data.into(), ..Entry::default() };
             replay.save(&HardState { term: 1, vote: 0, commit: 0 }, &[entry], true).expect("saved");
-            let local_data = LocalData::read(&files, &History::default()).expect("no fault");
+            let local_data =
+                LocalData::read(&Survey::with_database(&files, Ok(None)), &History::default())
+                    .expect("no fault");
             assert_eq!(local_data.expect("a WAL").has_unapplied, !data.is_empty());
         }
     }

@@ -17,8 +17,8 @@ use cluster::{Cluster, Member, PeerRelease, Version};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
-use replica::boot::Start;
-use replica::data_dir::DataDir;
+use replica::boot::{self, Start};
+use replica::survey::{Locked, Refusal};
 
 use self::first_start::may_have_run;
 pub use self::join::Join;
@@ -173,8 +173,8 @@ impl<D: Disk> StartupRecovery<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn resume(files: &DataDir<D>, wants_force: bool) -> io::Result<Option<Start>> {
-        let files = HealFiles(files.clone());
+    pub fn resume(locked: &Locked<D>, wants_force: bool) -> io::Result<Option<Start>> {
+        let files = HealFiles(locked.dir.clone());
         if !files.0.has_wal().map_err(io::Error::other)? {
             return Ok(None);
         }
@@ -190,11 +190,13 @@ impl<D: Disk> StartupRecovery<D> {
             journal.stage = Stage::Healthy;
             journal.meta.history = History::default();
             journal.meta.was_forced = true;
-            // A start that is rejected must change no file.
-            if replica::boot::check_force(&files.0).is_ok()
-                && !replica::boot::has_foreign_database(&files.0)
-            {
-                files.save(&journal)?;
+            match boot::judge(locked, &Start::Forced) {
+                Ok(_) => files.save(&journal)?,
+                Err(boot::Error::Refused(Refusal::Disk(cause) | Refusal::InUse(cause))) => {
+                    return Err(io::Error::other(cause));
+                }
+                // The start will be rejected for the same reason, and must change no file.
+                Err(_) => {}
             }
             return Ok(Some(Start::Forced));
         }
@@ -212,12 +214,13 @@ impl<D: Disk> StartupRecovery<D> {
     }
 
     /// Begins or continues startup recovery of a member that cannot
-    /// [resume](StartupRecovery::resume). It reads all of its data.
+    /// [resume](StartupRecovery::resume). It reads all of its data, and repairs pages through
+    /// `locked`.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn new(files: DataDir<D>, config: StartupConfig) -> io::Result<Self> {
-        let files = HealFiles(files);
+    pub fn new(locked: &Locked<D>, config: StartupConfig) -> io::Result<Self> {
+        let files = HealFiles(locked.dir.clone());
         let mut journal = files.load()?;
         let may_resume = journal.stage == Stage::Corrupted
             && !journal.meta.is_provisional
@@ -227,14 +230,14 @@ impl<D: Disk> StartupRecovery<D> {
             journal.stage = Stage::Corrupted;
             files.save(&journal)?;
         }
-        let mut local_data = LocalData::read(&files.0, &journal.meta.history)?;
+        let mut local_data = LocalData::read(&locked.survey(), &journal.meta.history)?;
         // A member that joins a failover has no journal until it has served.
         let wal_cluster_id = local_data.as_ref().map_or(0, |data| data.cluster_id);
         if journal.cluster_id == 0 || succeeds(wal_cluster_id, journal.cluster_id) {
             journal.cluster_id = wal_cluster_id;
         }
         let unverified_copy = if journal.meta.is_provisional { local_data.take() } else { None };
-        let file = bolt::open_for_repair(&files.0.disk, &files.0.database_path()).ok();
+        let file = locked.database().ok().flatten();
         let has_wal = local_data.as_ref().is_some_and(|data| data.wal.is_some());
         let may_repair = journal.stage == Stage::Corrupted && has_wal;
         Ok(Self {

@@ -1,4 +1,5 @@
-//! The layout of a data directory, and durable access to its state files.
+//! The layout of a data directory, and durable access to its state files. The
+//! [survey](crate::survey) reads the database and the WAL.
 
 mod quarantine;
 

@@ -102,12 +102,12 @@ impl IndexCache {
         })
     }
 
-    /// Removes the file, and returns its content if it is valid for the commit `tx` of the local
-    /// member of `cluster`. For `modified`, see [`IndexCache::save`].
+    /// Returns the content of the file if it is valid for the commit `tx` of the local member of
+    /// `cluster`. For `modified`, see [`IndexCache::save`].
     ///
     /// # Errors
     /// See [`Error`]. The caller must then scan the database.
-    pub fn take<D: Disk>(
+    pub fn load<D: Disk>(
         files: &DataDir<D>,
         start: &Start,
         cluster: &Cluster,
@@ -118,18 +118,13 @@ impl IndexCache {
         if !files.disk.exists(&path)? {
             return Err(Error::Missing);
         }
-        let file = files.disk.open(&path, Open::Read);
-        let trusts_stale_cache = known_bug!("stale-index-cache-trusted");
-        if !trusts_stale_cache {
-            files.disk.remove(&path)?;
-        }
         if !matches!(start, Start::Ordinary) {
             return Err(Error::InDoubt("--force-new-cluster or self-healing changes this start"));
         }
-        let mut blocks = Blocks::new(file?);
+        let mut blocks = Blocks::new(files.disk.open(&path, Open::Read)?);
         let len = blocks.file.len()?;
         for (expected, doubt) in header(cluster, tx, modified) {
-            if blocks.read(len)? != expected && !trusts_stale_cache {
+            if blocks.read(len)? != expected && !known_bug!("stale-index-cache-trusted") {
                 return Err(Error::InDoubt(doubt));
             }
         }

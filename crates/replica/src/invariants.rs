@@ -3,20 +3,19 @@
 //! etcd stops where such an assumption does not hold. `docs/internals/etcd-assumptions.md` lists
 //! them. The page structure is checked by `bolt`. Nothing here changes a file.
 //!
-//! The findings are those of etcd 3.7. They mean corruption only if there is no [`NewerVersion`].
+//! The findings are those of etcd 3.7. They mean corruption only if there is no
+//! [`NewerVersion`](crate::survey::NewerVersion).
 
 mod directory;
 mod entries;
-mod newer;
 mod records;
 
 use std::path::PathBuf;
 
 use backend::Bucket;
 
-pub use directory::{Directory, check_directory};
+pub use directory::check_directory;
 pub use entries::EntryFault;
-pub use newer::NewerVersion;
 pub use records::{
     RECORD_FINDINGS_MAX, RecordFault, check_record, check_records, check_records_from,
 };
@@ -47,32 +46,9 @@ pub enum Finding {
     /// The pages of a database cannot be read, so not all of its records were checked.
     #[error("the database cannot be read: {0}")]
     Unreadable(#[from] bolt::Error),
-    /// The WAL cannot be read from its newest snapshot on.
+    /// A WAL segment before the newest snapshot cannot be read.
     #[error("the log cannot be read, so etcd does not start: {0}")]
     Log(#[from] wal::Error),
-    /// The WAL's metadata names no member.
-    #[error("the log belongs to the member 0, so etcd panics when it starts")]
-    NoMemberId,
-    /// The hard state has committed more than the WAL has.
-    #[error(
-        "the log ends at entry {last}, but has committed entry {commit}, so etcd panics when it starts"
-    )]
-    CommitBeyondLog {
-        /// The commit index.
-        commit: u64,
-        /// The last index of the WAL.
-        last: u64,
-    },
-    /// The database has applied more than the WAL has.
-    #[error(
-        "the database has applied entry {applied}, but the log ends at entry {last}, so etcd skips the next entries that it gets"
-    )]
-    AppliedBeyondLog {
-        /// The consistent index.
-        applied: u64,
-        /// The last index of the WAL.
-        last: u64,
-    },
     /// The database has applied an entry of a term that the WAL has not reached.
     #[error(
         "the database is at term {applied}, but the log only at term {logged}, so etcd's verification of the directory fails"
@@ -83,23 +59,10 @@ pub enum Finding {
         /// The term of the hard state.
         logged: u64,
     },
-    /// The database is older than the newest snapshot, and none that was received can replace it.
-    #[error("the log continues after entry {snapshot}, but the database has only applied entry {applied}, and there is no newer one in {}, so etcd does not start", wal::snap::db_name(*snapshot))]
-    DatabaseBehind {
-        /// The consistent index.
-        applied: u64,
-        /// The index of the snapshot.
-        snapshot: u64,
-    },
     /// The database is older than the newest snapshot, but startup replays this many entries from
     /// the WAL.
     #[error("the database lacks {0} entries before the newest snapshot, so etcd does not start")]
     NeedsReplay(usize),
-    /// The database contradicts the WAL.
-    #[error(
-        "the database and the WAL are from different clusters: {0}, so etcd serves wrong data or does not start"
-    )]
-    Foreign(crate::pairing::Mismatch),
     /// A finding in the received database that replaces the old one at the next start.
     #[error("{}: {finding}", path.display())]
     Received {

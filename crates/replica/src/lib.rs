@@ -39,6 +39,7 @@ pub mod relay;
 mod replica;
 mod retention;
 mod slow_leader;
+pub mod survey;
 mod term_start;
 mod time_limits;
 mod wal_writes;

@@ -17,9 +17,8 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
-use heal::{HealFiles, Loss};
+use heal::{HealFiles, Loss, is_data_loss};
 use platform::OsDisk;
-use replica::BootError;
 use replica::boot::Start;
 use replica::data_dir::DataDir;
 use settings::ExtraSettings;
@@ -28,6 +27,7 @@ use transport::Tls;
 
 use crate::shared::fatal::{exit_with_panic, fatal};
 use crate::shared::heal_record::HealRecord;
+use crate::start::failure::StartFailure;
 use crate::start::systemd_report::StartReport;
 use crate::{Config, LaunchError};
 
@@ -38,28 +38,31 @@ use crate::{Config, LaunchError};
 #[non_exhaustive]
 pub struct RestartToHeal;
 
-/// Calls `start` once startup recovery admits the member. Runs recovery again if `start` finds
-/// corruption.
+/// Calls `start` once startup recovery admits the member. Runs recovery again if the verdict of
+/// `start` is that data is lost.
 pub(crate) fn launch<T>(
     config: &Config,
     extra_settings: &ExtraSettings,
     tls: &Tls,
     report: &StartReport,
-    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
-) -> Result<T, LaunchError> {
+    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartFailure>,
+) -> Result<T, StartFailure> {
     let files = HealFiles(config.files());
     let to_launch_error = |err| disk_error(&files.0, err);
     loop {
         let start_mode = recovery::admit(config, extra_settings, tls, &files.0, report)?;
         let record = HealRecord::new(files.history().map_err(to_launch_error)?, false);
-        match start(&start_mode, Some(Arc::new(record))) {
+        let result = start(&start_mode, Some(Arc::new(record)));
+        match &result {
             // With `--force-new-cluster` the operator has declared this data authoritative, so
             // nothing can replace it.
-            Err(error) if is_corruption(&error) && !matches!(start_mode, Start::Forced) => {
+            Err(StartFailure::Refused(error))
+                if !matches!(start_mode, Start::Forced) && is_data_loss(error) =>
+            {
                 error!(%error, "self-heal: found damaged data at the start");
                 files.record_loss(Loss::Corruption, &error.to_string()).map_err(to_launch_error)?;
             }
-            other => return other,
+            _ => return result,
         }
     }
 }
@@ -67,14 +70,14 @@ pub(crate) fn launch<T>(
 /// Calls `start` as without self-healing, and reports a failure that self-healing would handle.
 pub(crate) fn launch_dry_run<T>(
     config: &Config,
-    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
-) -> Result<T, LaunchError> {
+    start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartFailure>,
+) -> Result<T, StartFailure> {
     let files = HealFiles(config.files());
     let history = files.history().map_err(|err| disk_error(&files.0, err))?;
     let result =
         start(&config.default_start_mode(), Some(Arc::new(HealRecord::new(history, true))));
-    result.inspect_err(|error| {
-        if is_corruption(error) {
+    result.inspect_err(|failure| {
+        if let StartFailure::Refused(error) = failure && is_data_loss(error) {
             warn!(%error, "self-heal: without the dry run, this member would now try to be repaired or replaced");
         }
     })
@@ -82,23 +85,6 @@ pub(crate) fn launch_dry_run<T>(
 
 fn disk_error(files: &DataDir<OsDisk>, err: io::Error) -> LaunchError {
     LaunchError::data_dir("self-heal in", &files.member_dir(), err)
-}
-
-/// Whether the error means corrupted files. Replacing the data would not fix a failing disk or a
-/// wrong flag.
-fn is_corruption(error: &LaunchError) -> bool {
-    use wal::Error::{Corrupt, NoSegment, SequenceGap, SnapshotNotFound};
-    match error {
-        LaunchError::Wal(
-            Corrupt { .. } | NoSegment { .. } | SequenceGap { .. } | SnapshotNotFound,
-        )
-        | LaunchError::Backend(backend::Error::Bolt(bolt::Error::Corrupted(_)))
-        | LaunchError::Database(_) => true,
-        LaunchError::Boot { source, .. } => {
-            !matches!(source, BootError::Config(_) | BootError::Bootstrap(_))
-        }
-        _ => false,
-    }
 }
 
 /// Logs the pages that were repaired with records from peers. A failing disk can have millions.

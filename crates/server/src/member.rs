@@ -24,9 +24,10 @@ use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::spawn::outside_runtime;
 use crate::standby::SharedDetector;
+use crate::start::announce;
+use crate::start::failure::StartFailure;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
-use crate::start::{announce, version_check};
 use crate::threads::access_log::AccessLogWriter;
 use crate::threads::certificate_check::CertificateCheck;
 use crate::threads::{self, Reporters, Threads};
@@ -101,14 +102,16 @@ impl Member {
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
     ) -> Result<Self, LaunchError> {
-        outside_runtime(|| Self::launch(config, notify, options))
+        outside_runtime(|| {
+            Self::launch(config, notify, options).map_err(|failure| failure.report(config))
+        })
     }
 
     fn launch(
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
-    ) -> Result<Self, LaunchError> {
+    ) -> Result<Self, StartFailure> {
         let version_pin =
             VersionPin::read(&options.extra_settings).map_err(LaunchError::Unsupported)?;
         let mut config = config.clone().with_defaults();
@@ -138,7 +141,6 @@ impl Member {
             // A missing key must fail startup before a failover moves any file.
             options::auth_settings(&config)?;
         }
-        version_check::check_files(&config.files())?;
         let last_failover = standby::complete_failover(&config, &start_report)?;
         let notices = Notices::new(&config.words(), {
             let start_report = start_report.clone();
@@ -184,7 +186,7 @@ impl Member {
         context: &LaunchContext<'_>,
         start_mode: &Start,
         heal_record: Option<Arc<HealRecord>>,
-    ) -> Result<Self, LaunchError> {
+    ) -> Result<Self, StartFailure> {
         let LaunchContext {
             ref config,
             ref security,
@@ -260,7 +262,7 @@ impl Member {
             Ok(acceptors) => acceptors,
             Err(error) => {
                 threads.stop();
-                return Err(error);
+                return Err(error.into());
             }
         };
 

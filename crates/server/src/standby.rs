@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cluster::Contact;
 use platform::{Clock, OsClock, OsDisk, uptime};
 use replica::TimeLimits;
+use replica::survey::Refusal;
 use rpc::{Standby, StandbyCall, State};
 use settings::ExtraSettings;
 use standby::takeover::Plan;
@@ -29,6 +30,7 @@ use tracing::info;
 pub(crate) use self::failover_detector::SharedDetector;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
+use crate::start::failure::StartFailure;
 use crate::start::systemd_report::StartReport;
 use crate::storage::disk_guard::DiskGuard;
 use crate::{Config, LaunchError};
@@ -46,7 +48,7 @@ pub struct RestartToTakeOver;
 pub(crate) fn complete_failover(
     config: &Config,
     report: &StartReport,
-) -> Result<Option<Plan>, LaunchError> {
+) -> Result<Option<Plan>, StartFailure> {
     let progress = |bytes: u64| {
         if bytes.is_multiple_of(PROGRESS_BYTES) {
             const TEXT: &str = "standby: copying the database for the new cluster";
@@ -55,12 +57,12 @@ pub(crate) fn complete_failover(
         }
     };
     let files = StandbyFiles(config.files());
-    files.complete(wal::Options::default(), progress).map_err(|err| {
-        LaunchError::data_dir(
-            "complete the takeover in",
-            &files.0.member_dir(),
-            std::io::Error::other(err),
-        )
+    files.complete(wal::Options::default(), progress).map_err(|err| match err {
+        ::standby::Error::Newer(newer) => Refusal::Newer(newer).into(),
+        other => {
+            let source = std::io::Error::other(other);
+            LaunchError::data_dir("complete the takeover in", &files.0.member_dir(), source).into()
+        }
     })
 }
 

@@ -4,8 +4,8 @@
 pub(crate) mod announce;
 pub(crate) mod data_dir;
 pub(crate) mod discovery;
+pub(crate) mod failure;
 mod join;
 pub(crate) mod resolve;
 pub(crate) mod restore;
 pub(crate) mod systemd_report;
-pub(crate) mod version_check;

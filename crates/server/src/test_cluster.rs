@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use self::resources::{Descriptors, Port};
-use crate::start::data_dir::lock;
+use crate::start::failure::StartFailure;
 use crate::{Config, LaunchError, LaunchOptions, Member, MemberNotice};
+use replica::survey::Access;
 
 /// The most members that etcd recommends.
 const MEMBERS_MAX: usize = 7;
@@ -233,7 +234,8 @@ impl Node {
 
     fn launch(&mut self) -> Result<(), LaunchError> {
         // The member would wait for this lock without a limit.
-        drop(lock::try_lock(&self.config.files())?);
+        let locked = self.config.files().try_lock(Access::Write).map(drop);
+        locked.map_err(|refusal| StartFailure::Refused(refusal).report(&self.config))?;
         let first_notice = Arc::new(OnceLock::new());
         let notify = {
             let first_notice = Arc::clone(&first_notice);

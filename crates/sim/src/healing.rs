@@ -23,6 +23,7 @@ use heal::{
 use platform::MemDisk;
 use replica::boot::Start;
 use replica::data_dir::DataDir;
+use replica::survey::Access;
 use replica::{ConfProposal, Event, Promoter};
 
 pub(crate) use self::faults::has_corrupt_record;
@@ -162,9 +163,13 @@ impl World {
 
     fn resume_or_recover(&mut self, node: usize, force_new_cluster: bool) -> io::Result<()> {
         let files = self.nodes[node].files();
-        match StartupRecovery::resume(&files, force_new_cluster)? {
+        let locked = files.try_lock(Access::Write).map_err(io::Error::other)?;
+        match StartupRecovery::resume(&locked, force_new_cluster)? {
             Some(Start::Ordinary) if !self.precheck(node, &files)? => {}
-            Some(start) => return self.start_with_monitor(node, &start),
+            Some(start) => {
+                drop(locked);
+                return self.start_with_monitor(node, &start);
+            }
             None => {}
         }
         let original = self.nodes[node].clone_of.unwrap_or(node);
@@ -188,7 +193,7 @@ impl World {
             max_learners: self.max_learners(node),
             patience: REPLACEMENT_TIMEOUT,
         };
-        let recovery = StartupRecovery::new(files, request)?;
+        let recovery = StartupRecovery::new(&locked, request)?;
         let recovery = Box::new(match self.join_options(node) {
             Some(join) => recovery.with_join(join),
             None => recovery,
@@ -249,7 +254,7 @@ impl World {
             Exit::Disk(reason) => files.record_loss(Loss::Corruption, reason).is_ok(),
             Exit::Fatal(reason) => files.record_loss(Loss::Entries, reason).is_ok(),
             Exit::Panic(_) => true,
-            Exit::Rejected(_) => false,
+            Exit::Refused(_) | Exit::Rejected(_) => false,
             Exit::Removed => self.nodes[node].monitor().is_some_and(|(monitor, process)| {
                 if let Some(join) = self.join_options(node) {
                     // The process exits in any case.

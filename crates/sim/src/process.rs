@@ -93,6 +93,8 @@ pub enum Exit {
     Fatal(String),
     /// Its code has panicked.
     Panic(String),
+    /// It does not start on these files, although they are intact.
+    Refused(String),
     /// It does not start with these flags.
     Rejected(String),
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use known_bugs::known_bug;
 use platform::{Disk, File, Open};
 use replica::data_dir::{DataDir, StateFile};
+use replica::survey::{Access, NewerVersion, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::takeover::Plan;
@@ -59,6 +60,9 @@ pub enum Error {
     /// The data directory has been replaced under the running member.
     #[error("{} is not the database that the member runs on. Put its data directory back", .0.display())]
     OtherDatabase(PathBuf),
+    /// A newer release has run on the files.
+    #[error("{}", Refusal::Newer(*.0))]
+    Newer(NewerVersion),
     /// The database is locked.
     #[error("another process uses the data directory")]
     InUse,
@@ -111,8 +115,16 @@ impl<D: Disk> StandbyFiles<D> {
         if record.stage == Stage::Complete {
             return Ok(Some(record.plan));
         }
+        let newer = self.0.try_lock(Access::Read).ok().and_then(|locked| locked.newer_version());
+        if let Some(newer) = newer {
+            return Err(Error::Newer(newer));
+        }
         let quarantine = quarantine_name(&record.plan);
-        let old_database = self.lock_old_database(&quarantine)?;
+        let old_database =
+            self.0.disk.open(&self.old_database_path(&record.plan)?, Open::ReadWrite)?;
+        if !old_database.try_lock()? {
+            return Err(Error::InUse);
+        }
         let _old_wal = wal::lock(&self.0.disk, &self.0.wal_dir)?;
         // Another process may have advanced the failover before the lock was taken.
         let mut record = self.load()?.ok_or(Error::InUse)?;
@@ -138,6 +150,16 @@ impl<D: Disk> StandbyFiles<D> {
         Ok(Some(record.plan))
     }
 
+    /// The database of the old cluster, if the next start will carry out a failover. The files in
+    /// place may then be incomplete.
+    ///
+    /// # Errors
+    /// If the record is corrupted, or the disk fails.
+    pub fn unfinished_failover(&self) -> Result<Option<PathBuf>, Error> {
+        let record = self.load()?.filter(|record| record.stage != Stage::Complete);
+        Ok(record.map(|record| self.old_database_path(&record.plan)).transpose()?)
+    }
+
     /// The directory in which a failover keeps the old files.
     pub fn aside(&self, plan: &Plan) -> PathBuf {
         self.0.member_dir().join(quarantine_name(plan))
@@ -157,11 +179,9 @@ impl<D: Disk> StandbyFiles<D> {
         str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
     }
 
-    fn lock_old_database(&self, quarantine: &str) -> Result<D::File, Error> {
-        let moved = self.0.quarantined_database_path(quarantine);
-        let path = if self.0.disk.exists(&moved)? { moved } else { self.0.database_path() };
-        let file = self.0.disk.open(&path, Open::ReadWrite)?;
-        if file.try_lock()? { Ok(file) } else { Err(Error::InUse) }
+    fn old_database_path(&self, plan: &Plan) -> io::Result<PathBuf> {
+        let moved = self.0.quarantined_database_path(&quarantine_name(plan));
+        Ok(if self.0.disk.exists(&moved)? { moved } else { self.0.database_path() })
     }
 
     fn load(&self) -> Result<Option<Record>, Error> {

@@ -81,6 +81,12 @@ impl Reading {
         &self.replayer.replay
     }
 
+    /// Moves the entries out, and copies the rest of the contents.
+    pub fn take_replay(&mut self) -> Replay {
+        let entries = std::mem::take(&mut self.replayer.replay.entries);
+        Replay { entries, ..self.replayer.replay.clone() }
+    }
+
     /// Reads what is left of `sources`, which begin with the segment of the snapshot. It starts
     /// over unless they are the segments that it has read.
     pub(crate) fn read_to_end<F: File>(

@@ -34,6 +34,22 @@ pub enum RestoreError {
     Auth(#[from] auth::RestoreError),
 }
 
+impl RestoreError {
+    /// The error of the database file, whichever part of the state has met it.
+    ///
+    /// # Errors
+    /// This error, if a record was read but is malformed.
+    pub fn into_backend_error(self) -> Result<backend::Error, Self> {
+        match self {
+            Self::Store(mvcc::Error::Backend(error))
+            | Self::Leases(lease::RestoreError::Backend(error))
+            | Self::Cluster(cluster::RestoreError::Backend(error))
+            | Self::Auth(auth::RestoreError::Backend(error)) => Ok(error),
+            other => Err(other),
+        }
+    }
+}
+
 impl Applier {
     /// Restores the state from a backend. `conf_state` is Raft's configuration at the backend's
     /// consistent index, and `snapshot_index` is the index of the newest `.snap` file.
@@ -107,6 +123,11 @@ impl Applier {
         };
         applier.configure_space(now);
         Ok((applier, hub))
+    }
+
+    /// The backend, for a change of the file's layout before the first input.
+    pub fn backend_at_start(&mut self) -> &mut Backend {
+        &mut self.backend
     }
 
     /// Why the key index and the lease attachments may differ from those that a restore would build

@@ -17,7 +17,7 @@ pub(crate) fn words(input: &Input) -> Words {
     } else if input.has("data-dir")
         && let Some(data_dir) = path_flag(input, "data-dir")
     {
-        words.file = shell::path(&database::db_path(data_dir));
+        words.file = shell::path(&database::data_dir(data_dir).database_path());
     }
     words
 }

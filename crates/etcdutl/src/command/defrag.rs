@@ -26,8 +26,9 @@ pub(crate) fn run(input: &Input) -> Result {
 }
 
 fn defragment(data_dir: &Path, timeout: LockTimeout) -> Result {
-    let (database, _wal_lock) = Database::open_member(data_dir, timeout)?;
-    let path = &database::db_path(data_dir);
+    let dir = database::data_dir(data_dir);
+    let (database, _wal_lock) = Database::open_member(&dir, timeout)?;
+    let path = &dir.database_path();
     let old = fs::metadata(path).map_err(Failure::disk("stat", path))?;
     let describe = |size: u64| -> Vec<(&str, Value)> {
         vec![

@@ -15,28 +15,30 @@ use cobra::Input;
 use platform::fs::Stat as _;
 use platform::{Disk, OsDisk};
 use raft::{Entry, HardState, Snapshot, SnapshotMetadata};
+use replica::survey::NewerVersion;
 use wal::{Metadata, Reason, Replay, Survey};
 
 use self::entry::Filter;
 use super::{Out, list, path_flag};
 use crate::failure::{Failure, Result};
-use crate::{database, log, newer_release, progress};
+use crate::{log, newer_release, progress};
 
 /// The default of `--entry-type`.
 pub(crate) const ALL_TYPES: &str = "Normal,ConfigChange";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     check_flags(input)?;
-    let data_dir = super::path(&input.args[0]);
-    let wal_dir =
-        path_flag(input, "wal-dir").map_or_else(|| database::wal_dir(data_dir), Path::to_owned);
-    let segments = segments(&wal_dir).map_err(|failure| {
+    let dir = super::data_dir(input, super::path(&input.args[0]));
+    let segments = segments(&dir.wal_dir).map_err(|failure| {
         failure.with_advice("Name a data directory, and use --wal-dir if its log is elsewhere.")
     })?;
     if input.bool("raw") {
         return raw::write_segments(&segments, input.uint("start-index"), out).or_else(|failure| {
-            let file = bolt::open_read_only(&OsDisk, &database::db_path(data_dir)).ok();
-            newer_release::reject_directory(data_dir, &wal_dir, file.as_ref())?;
+            let file = bolt::open_read_only(&OsDisk, &dir.database_path()).ok();
+            newer_release::reject(
+                &dir.path,
+                NewerVersion::of_directory(&dir, file.as_ref(), None),
+            )?;
             Err(failure)
         });
     }
@@ -44,9 +46,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         Failure::new(format!("Failed reading WAL: {error}"))
             .with_advice("--raw prints all records that are left.")
     };
-    let after_index = write_starting_point(input, &database::snap_dir(data_dir), out)?;
+    let after_index = write_starting_point(input, &dir.snap_dir(), out)?;
     let (survey, read_error) =
-        progress::step("reading the log", || Survey::read(&OsDisk, &wal_dir, after_index))
+        progress::step("reading the log", || Survey::read(&OsDisk, &dir.wal_dir, after_index))
             .map_err(wal_failure)?;
     let before_end = input.uint("end-index").saturating_sub(after_index).saturating_sub(1);
     let count = survey.entry_count().min(before_end);

@@ -1,8 +1,6 @@
 //! The command `migrate`: changes the storage version of a data directory, so that another release
 //! opens it.
 
-use std::path::Path;
-
 use api::etcdserverpb::DowngradeVersionTestRequest;
 use api::internal::{InternalRequestRef, OpRef};
 use backend::Backend;
@@ -11,6 +9,8 @@ use cobra::Input;
 use platform::OsDisk;
 use prost::Message as _;
 use raft::{Entry, EntryType};
+use replica::data_dir::DataDir;
+use replica::survey::WalContents;
 
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -18,16 +18,15 @@ use crate::{log, progress};
 
 pub(crate) fn run(input: &Input) -> Result {
     let target = parse_target(&input.text("target-version")).map_err(Failure::arguments)?;
-    let data_dir = super::path(input.bytes("data-dir"));
-    let (mut database, _wal_lock) = Database::open_member(data_dir, LockTimeout::of(input))?;
+    let dir = database::data_dir(super::path(input.bytes("data-dir")));
+    let (mut database, _wal_lock) = Database::open_member(&dir, LockTimeout::of(input))?;
     let current = storage_version(&database.backend)?;
     let version = [("storage-version", target.major_minor().into())];
     if current == target {
         log::info("storage version up-to-date", &version);
         return Ok(());
     }
-    let min_version =
-        progress::step("reading the log", || wal_min_version(&database::wal_dir(data_dir)))?;
+    let min_version = progress::step("reading the log", || wal_min_version(&dir))?;
     let steps = match plan(current, target, min_version) {
         Err(reason) if !input.bool("force") => return Err(Failure::new(reason)),
         steps => steps,
@@ -100,12 +99,10 @@ fn plan(
 
 /// The oldest release that can apply the entries after the last snapshot; `None` if each supported
 /// release can.
-fn wal_min_version(wal_dir: &Path) -> Result<Option<Version>> {
-    let failed = |error| Failure::new(format!("failed to read wal: {error}"));
-    let snapshot =
-        wal::valid_snapshots(&OsDisk, wal_dir).map_err(failed)?.pop().unwrap_or_default();
-    let replay = wal::open_for_read(&OsDisk, wal_dir, &snapshot).map_err(failed)?;
-    Ok(replay.entries.iter().filter_map(entry_min_version).max())
+fn wal_min_version(dir: &DataDir<OsDisk>) -> Result<Option<Version>> {
+    let wal = WalContents::read(dir, 0).and_then(|wal| wal.ok_or(wal::Error::FileNotFound));
+    let wal = wal.map_err(Failure::context("failed to read wal"))?;
+    Ok(wal.replay().entries.iter().filter_map(entry_min_version).max())
 }
 
 /// `raft_internal.proto` has one request that is newer than 3.5. It came with 3.6, and names a

@@ -18,9 +18,9 @@ use cluster::{Alarms, Cluster, InitialCluster, Member, Names};
 use cobra::Input;
 use platform::OsDisk;
 use replica::founding;
-use replica::invariants::NewerVersion;
+use replica::survey::NewerVersion;
 
-use crate::database::{self, Database, LockTimeout};
+use crate::database::{Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::snapshot_file::Backup;
 use crate::{log, progress};
@@ -35,9 +35,9 @@ pub(crate) fn run(input: &Input) -> Result {
     let destination = &restore.destination;
     let fields = [
         ("path", path.to_string_lossy().into()),
-        ("wal-dir", destination.wal_dir.to_string_lossy().into()),
-        ("data-dir", destination.data_dir.to_string_lossy().into()),
-        ("snap-dir", database::snap_dir(&destination.data_dir).to_string_lossy().into()),
+        ("wal-dir", destination.dir.wal_dir.to_string_lossy().into()),
+        ("data-dir", destination.dir.path.to_string_lossy().into()),
+        ("snap-dir", destination.dir.snap_dir().to_string_lossy().into()),
         ("initial-memory-map-size", input.uint("initial-memory-map-size").into()),
     ];
     log::info("restoring snapshot", &fields);
@@ -72,7 +72,7 @@ impl Restore {
     pub(super) fn write<T>(self, write_database: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
         let Self { cluster, mut destination, revision_bump, timeout } = self;
         destination.create()?;
-        let db_path = database::db_path(&destination.data_dir);
+        let db_path = destination.dir.database_path();
         let result = write_database(&db_path)?;
         let mut database = Database::open(&db_path, timeout)?;
         if revision_bump > 0 {
@@ -86,9 +86,9 @@ impl Restore {
         // The WAL is written last. A member rejects a database without one, so it never serves an
         // interrupted restore.
         destination.start_wal()?;
-        let snap_dir = database::snap_dir(&destination.data_dir);
+        let snap_dir = destination.dir.snap_dir();
         let options = wal::Options::default();
-        founding::write_log(&OsDisk, &cluster, &snap_dir, &destination.wal_dir, options)?;
+        founding::write_log(&OsDisk, &cluster, &snap_dir, &destination.dir.wal_dir, options)?;
         destination.commit()?;
         cluster.members().for_each(|member| log_member(&cluster, member));
         Ok(result)

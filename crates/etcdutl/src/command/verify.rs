@@ -1,8 +1,9 @@
-//! The command `verify`: finds corrupted pages, and anything else that is fatal to etcd. It prints
-//! the commands that repair the file.
+//! The command `verify`: gives startup's verdict on a data directory, and finds corrupted pages and
+//! anything else that is fatal to etcd. It prints the commands that repair the file.
 
 mod commands;
 mod contents;
+mod directory;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,25 +16,39 @@ use bolt::{CorruptedPage, ReadTx, Scope};
 use cobra::Input;
 use mvcc::Rev;
 use platform::OsDisk;
-use platform::fs::{self, Stat as _};
+use platform::fs;
+use replica::invariants::check_records;
 
-use super::{Out, db_path, path_flag};
+use self::contents::Contents;
+use self::directory::Directory;
+use super::Out;
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::snapshot_file::{self, Trailer};
-use crate::{corruption, newer_release, progress, salvage};
+use crate::{corruption, progress, salvage};
 
 const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/tasks/checksums.md.";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
-    let path = db_path(input);
-    let raw = database::open_raw(&path, LockTimeout::of(input));
-    reject_newer_release(input, &path)?;
-    let raw = raw.map_err(|failure| match fs::exists(&path) {
+    let directory = Directory::check(input)?;
+    let path = &directory.database;
+    if directory.is_rebuilt_at_start {
+        directory.print(out)?;
+        Contents { record_findings: Vec::new(), directory: &directory }.fail_on_findings(input)?;
+        return Ok(writeln!(
+            out,
+            "OK: the database is missing, and a member rebuilds it when it starts"
+        )?);
+    }
+    let raw = database::open_raw(path, LockTimeout::of(input));
+    if raw.is_err() {
+        directory.print(out)?;
+    }
+    let raw = raw.map_err(|failure| match fs::exists(path) {
         Ok(true) | Err(_) => failure,
         Ok(false) => failure.with_advice(MISSING),
     })?;
-    let intact_file = match bolt::open_read_only(&OsDisk, &path) {
+    let intact_file = match bolt::open_read_only(&OsDisk, path) {
         Ok(file) => {
             let is_intact = check_pages(&file, &raw, out)?;
             if is_intact { Some(file) } else { None }
@@ -44,24 +59,26 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         }
         Err(error) => return Err(error.into()),
     };
+    directory.print(out)?;
     let Some(file) = intact_file else {
-        return report_corruption(input, &path, &salvage::plan(&raw), out);
+        return report_corruption(input, path, &salvage::plan(&raw), out);
     };
-    let contents = contents::check(input, &file)?;
+    let record_findings = progress::step("checking the rows", || check_records(&file));
+    let contents = Contents { record_findings, directory: &directory };
     contents.print(out)?;
     // A reader tolerates a corrupted meta page, and without checksums also a wrong bucket name.
     let has_metas = [0, 1].iter().all(|id| raw.meta(*id).is_ok_and(|meta| meta.validate().is_ok()));
-    if !(file.has_checksums() && has_metas && contents.has_intact_records()) {
+    if !(file.has_checksums() && has_metas && contents.record_findings.is_empty()) {
         let salvage = salvage::plan(&raw);
         if !salvage.is_lossless() || !salvage.corrected.is_empty() {
-            return report_corruption(input, &path, &salvage, out);
+            return report_corruption(input, path, &salvage, out);
         }
     }
     let malformed =
         progress::step("checking the shape of the pages", || bolt::malformed_pages(&file))?;
     malformed.iter().try_for_each(|page| writeln!(out, "{page}."))?;
     contents.fail_on_findings(input)?;
-    if matches!(snapshot_file::check_hash(&path)?, Trailer::Missing) {
+    if matches!(snapshot_file::check_hash(path)?, Trailer::Missing) {
         writeln!(
             out,
             "The file does not end with a snapshot's hash, so a restore needs --skip-hash-check."
@@ -70,7 +87,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     if !malformed.is_empty() {
         let message =
             format!("{} has pages on which etcd can panic when it compacts", path.display());
-        return Err(Failure::new(message).with_advice(&commands::reshape(&path)));
+        return Err(Failure::new(message).with_advice(&commands::reshape(path)));
     }
     let summary = match file.has_checksums() {
         true => "all pages match their checksums",
@@ -79,21 +96,6 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         }
     };
     Ok(writeln!(out, "OK: {summary}")?)
-}
-
-/// No finding would prove that the data of a newer release is corrupted.
-fn reject_newer_release(input: &Input, db: &Path) -> Result {
-    // Opening a pipe would wait for a writer.
-    let file = match db.is_regular_file().then(|| bolt::open_read_only(&OsDisk, db)) {
-        Some(Err(bolt::Error::Locked(_))) => return Ok(()),
-        file => file.and_then(std::result::Result::ok),
-    };
-    let Some(data_dir) = commands::data_dir(db) else {
-        return file.as_ref().map_or(Ok(()), newer_release::reject_file);
-    };
-    let default_wal_dir = database::wal_dir(data_dir);
-    let wal_dir = path_flag(input, "wal-dir").unwrap_or(&default_wal_dir);
-    newer_release::reject_directory(data_dir, wal_dir, file.as_ref())
 }
 
 /// Lists the corrupted pages with their records. Returns whether all pages are intact.

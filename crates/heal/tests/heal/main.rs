@@ -18,6 +18,7 @@ use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
 use replica::boot::Start;
 use replica::data_dir::{DataDir, StateFile};
+use replica::survey::{Access, Locked};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -35,6 +36,10 @@ fn cluster() -> Cluster {
     let mut cluster = Cluster::from_members(7, (1..=3).map(member));
     cluster.set_ids(1, 7);
     cluster
+}
+
+fn lock(files: &DataDir<MemDisk>) -> Locked<MemDisk> {
+    files.try_lock(Access::Write).expect("no process uses the files")
 }
 
 fn empty_files() -> DataDir<MemDisk> {
@@ -77,7 +82,7 @@ fn recovery_with_limit(
         max_learners,
         patience: TIMEOUT,
     };
-    StartupRecovery::new(files, startup_config).expect("a clearance")
+    StartupRecovery::new(&lock(&files), startup_config).expect("a clearance")
 }
 
 /// The second in which startup recovery starts its member, if only member 3 responds, and with this
@@ -510,7 +515,7 @@ fn join(
         token: token.map(str::to_owned),
     };
     let mut recovery =
-        StartupRecovery::new(files.clone(), startup_config).expect("a clearance").with_join(join);
+        StartupRecovery::new(&lock(&files), startup_config).expect("a clearance").with_join(join);
     let responses = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
     let peers = [1, 2, 3].map(|id| (url(id), peer_report(true, PeerHash::Compacted))).into();
     let round = Round { answers: responses, peer_responses: peers, ..Round::default() };

@@ -46,7 +46,7 @@ fn startup_config(id: u64, named: &[u64]) -> StartupConfig {
 }
 
 fn wiped(id: u64, named: &[u64]) -> StartupRecovery<MemDisk> {
-    StartupRecovery::new(empty_files(), startup_config(id, named)).expect("a clearance")
+    StartupRecovery::new(&lock(&empty_files()), startup_config(id, named)).expect("a clearance")
 }
 
 /// The cluster to which the member `local` makes its first proposal, or else what it waits for. All
@@ -179,7 +179,8 @@ fn a_voter_heals_while_the_standby_site_is_down() {
 #[test]
 fn a_member_without_a_journal_keeps_to_the_cluster_of_its_log() {
     let files = stopped_files(Some(Loss::Entries));
-    let recovery = StartupRecovery::new(files, startup_config(1, &[2, 3])).expect("a clearance");
+    let recovery =
+        StartupRecovery::new(&lock(&files), startup_config(1, &[2, 3])).expect("a clearance");
     let other = list(9, &[1, 2, 3], &[]);
     assert_eq!(outcome(recovery, 1, &[(&[2, 3], &other)], |_| {}), Err(Blocker::NoQuorum));
 }
@@ -201,7 +202,7 @@ fn a_member_heals_when_all_that_its_flags_name_have_left() {
         assert_eq!(heal(4, &[1, 2, 3], &[(&[5, 6], &now)]), Ok(now.id()));
     }
     let last_founder = StartupConfig { is_founder: true, ..startup_config(1, &[2, 3]) };
-    let recovery = StartupRecovery::new(empty_files(), last_founder).expect("a clearance");
+    let recovery = StartupRecovery::new(&lock(&empty_files()), last_founder).expect("a clearance");
     assert_eq!(outcome(recovery, 1, &[(&[8, 9], &list(OLD, &[1, 8, 9], &[]))], |_| {}), Ok(OLD));
 }
 

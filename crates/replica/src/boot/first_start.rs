@@ -42,14 +42,14 @@ impl FirstStart {
 }
 
 impl<D: Disk> Opened<D> {
-    /// Starts a member for which [`Opened::read_log`] has found no state. A first start that was
+    /// Starts a member for which [`Prepared::open`](super::Prepared::open) has found no state. A first start that was
     /// interrupted before anything was in the WAL is redone: without the entries that add the
     /// initial members, none of them could ever be elected.
     ///
     /// # Errors
     /// If the IDs are not those of the WAL, or not those that self-healing has admitted, or if the
     /// disk fails.
-    pub fn begin(self, first_start: FirstStart, start: &Start) -> Result<Loaded<D>, Error> {
+    pub fn begin(mut self, first_start: FirstStart, start: &Start) -> Result<Loaded<D>, Error> {
         let FirstStart { ids, boot, peers } = first_start;
         if let Start::First(listed) = start
             && *listed != ids.node_id
@@ -57,17 +57,19 @@ impl<D: Disk> Opened<D> {
             return Err(Error::OtherId(*listed, ids.node_id));
         }
         if let Some(logged) = self.logged_ids.filter(|logged| *logged != ids) {
-            return Err(Error::OtherLog { wal_dir: self.files.wal_dir, logged, wanted: ids });
+            return Err(Error::OtherLog { wal_dir: self.storage.dir.wal_dir, logged, wanted: ids });
         }
+        self.storage.create_log(&ids)?;
         // Members are added by the entries of the log, here as always.
         let mut cluster = Cluster::from_members(ids.cluster_id, []);
         cluster.set_ids(ids.node_id, ids.cluster_id);
-        cluster.set_max_learners(self.options.max_learners);
+        cluster.set_max_learners(self.max_learners);
         Ok(Loaded {
             member_id: ids.node_id,
             cluster,
             began_empty: matches!(boot, Boot::New(_)),
-            storage: self.into_storage(&ids)?,
+            backend: self.backend,
+            storage: self.storage,
             boot,
             conf_state: ConfState::default(),
             snapshot_index: 0,

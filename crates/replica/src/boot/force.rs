@@ -19,9 +19,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::restart::{State, newer_database};
-use crate::data_dir::{DataDir, StateFile};
-use backend::Backend;
+use super::state::State;
 use bytes::Bytes;
 use cluster::{Cluster, Member};
 use known_bugs::known_bug;
@@ -78,7 +76,7 @@ pub struct Forced {
     /// Whether the first of `entries` replaces one that the WAL has.
     replaces_entries: bool,
     /// Whether the member is not listed in its own data.
-    adds_member: bool,
+    pub(super) adds_member: bool,
     uncommitted: u64,
 }
 
@@ -119,48 +117,11 @@ impl Forced {
     }
 }
 
-/// Checks whether a forced start would be rejected, without changing a file. Unreadable files are
-/// left for startup to report.
-///
-/// # Errors
-/// See [`ForceError`].
-pub fn check_force<D: Disk>(files: &DataDir<D>) -> Result<(), ForceError> {
-    let Some(mut state) = read_state(files) else { return Ok(()) };
-    // A standby that follows a failover begins without data, and would serve an empty cluster under
-    // the new ID.
-    if force_new_cluster(&mut state)?.adds_member && files.has(StateFile::Failover) {
-        return Err(ForceError::NoData);
-    }
-    Ok(())
-}
-
-fn read_state<D: Disk>(files: &DataDir<D>) -> Option<State> {
-    let DataDir { disk, wal_dir, .. } = files;
-    let snapshot_record = wal::valid_snapshots(disk, wal_dir).ok()?.pop().unwrap_or_default();
-    let snapshotter = Snapshotter::new(disk.clone(), &files.snap_dir());
-    let db = files.database_path();
-    // Opening would create a database that is missing.
-    if !disk.exists(&db).ok()? {
-        return None;
-    }
-    let (mut backend, _lock) =
-        Backend::open(disk.clone(), &db, backend::Options::default()).ok()?;
-    if let Some(path) = newer_database(&backend, &snapshotter, &snapshot_record).ok()? {
-        backend = Backend::open(disk.clone(), &path, backend::Options::default()).ok()?.0;
-    }
-    let replay = wal::open_for_read(disk, wal_dir, &snapshot_record).ok()?;
-    State::restore(&mut backend, &snapshotter, &snapshot_record, replay).ok()?
-}
-
 /// Commits all entries, and further ones that remove the other members. Only `state` changes here,
 /// not the WAL.
 pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError> {
     let State { cluster, hard_state, snapshot, entries, applied, .. } = state;
     let commit = hard_state.commit.max(*applied);
-    let last = entries.last().map_or(snapshot.index, |entry| entry.index);
-    if commit > last {
-        return Err(ForceError::CommitBeyondLog { commit, last });
-    }
     if known_bug!("force-drops-wal-tail") {
         entries.retain(|entry| entry.index <= commit);
     }

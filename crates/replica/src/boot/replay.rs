@@ -5,17 +5,21 @@
 //!
 //! DIFF(etcd): etcd panics on such a database.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apply::{Applier, ApplyQueue, Input, Output};
 use backend::{Backend, Committer};
+use bolt::ReadTx;
 use cluster::Cluster;
 use platform::{Disk, Open};
 use raft::Entry;
 use wal::SnapshotRecord;
 
-use super::{Error, Opened};
+use super::error::Error;
+use super::start::Options;
+use crate::data_dir::DataDir;
+use crate::survey::Refusal;
 use crate::{FILE_MODE, pairing};
 
 /// The maximum number of entries in one commit.
@@ -23,64 +27,56 @@ const BATCH_ENTRIES: usize = 1000;
 /// The maximum number of bytes of records in one transaction of the copy.
 const COPY_BYTES: usize = 16 << 20;
 
-impl<D: Disk> Opened<D> {
-    /// Applies `entries`, which end at `snapshot`.
-    pub(super) fn replay(
-        &mut self,
-        entries: &[Entry],
-        snapshot: &SnapshotRecord,
-        options: apply::Options,
-    ) -> Result<(), Error> {
-        let path = self.files.snap_dir().join("db.tmp.replay");
-        let written =
-            self.copy_to(&path).and_then(|()| self.apply_to(&path, entries, snapshot, options));
-        if written.is_err() {
-            // If this fails, too, the next start removes the file.
-            let _ = self.files.disk.remove(&path);
-        }
-        written?;
-        self.backend = self.committer.install(&path, self.options.backend.clone())?;
-        Ok(())
+/// Applies `entries`, which end at `snapshot`, to a copy of `old`, and returns its path. The copy
+/// is fsynced when it is installed.
+pub(super) fn replay<D: Disk>(
+    dir: &DataDir<D>,
+    old: &ReadTx,
+    entries: &[Entry],
+    snapshot: &SnapshotRecord,
+    options: &Options,
+) -> Result<PathBuf, Error> {
+    let disk = &dir.disk;
+    let path = dir.snap_dir().join("db.tmp.replay");
+    let truncated = disk.open(&path, Open::Truncate(FILE_MODE)).map(drop);
+    truncated.map_err(|source| Error::Folder { operation: "open", path: path.clone(), source })?;
+    let written = copy(disk, old, &path, options)
+        .and_then(|()| apply_to(disk, &path, entries, snapshot, options));
+    if written.is_err() {
+        // If this fails, too, the next start removes the file.
+        let _ = disk.remove(&path);
     }
+    written?;
+    Ok(path)
+}
 
-    /// The copy is fsynced when it is installed.
-    fn copy_to(&self, path: &Path) -> Result<(), Error> {
-        let disk = &self.files.disk;
-        let file = disk.open(path, Open::Truncate(FILE_MODE));
-        drop(file.map_err(|source| Error::Folder {
-            operation: "open",
-            path: path.to_owned(),
-            source,
-        })?);
-        let old = self.committer.view();
-        let backend::Options { map_bytes, alloc_bytes, .. } = self.options.backend;
-        let options =
-            bolt::Options { page_size: old.page_size(), no_sync: true, map_bytes, alloc_bytes };
-        let mut copy = bolt::Db::open(disk.clone(), path, options).map_err(backend::Error::Bolt)?;
-        Ok(bolt::compact(&old, &mut copy, COPY_BYTES).map_err(backend::Error::Bolt)?)
-    }
+fn copy<D: Disk>(disk: &D, old: &ReadTx, path: &Path, options: &Options) -> Result<(), Refusal> {
+    let backend::Options { map_bytes, alloc_bytes, .. } = options.backend;
+    let options =
+        bolt::Options { page_size: old.page_size(), no_sync: true, map_bytes, alloc_bytes };
+    let mut copy = bolt::Db::open(disk.clone(), path, options)?;
+    Ok(bolt::compact(old, &mut copy, COPY_BYTES)?)
+}
 
-    fn apply_to(
-        &self,
-        path: &Path,
-        entries: &[Entry],
-        snapshot: &SnapshotRecord,
-        options: apply::Options,
-    ) -> Result<(), Error> {
-        let unsynced = backend::Options { no_sync: true, ..self.options.backend.clone() };
-        let (backend, mut committer) = Backend::open(self.files.disk.clone(), path, unsynced)?;
-        let mut cluster = Cluster::restore(&backend)?;
-        cluster.set_max_learners(self.options.max_learners);
-        let applied = backend.consistent_index().index;
-        let applier = apply_entries(backend, &mut committer, cluster, options, entries)?;
-        let members = applier.cluster().members().map(|member| member.id);
-        if !members.eq(pairing::members_of(snapshot)) {
-            let reason = "a replay of the WAL leads to other members; check --max-learners";
-            return Err(Error::DatabaseBehind { applied, snapshot: snapshot.index, reason });
-        }
-        committer.repeat_commit()?;
-        Ok(())
+fn apply_to<D: Disk>(
+    disk: &D,
+    path: &Path,
+    entries: &[Entry],
+    snapshot: &SnapshotRecord,
+    options: &Options,
+) -> Result<(), Refusal> {
+    let unsynced = backend::Options { no_sync: true, ..options.backend.clone() };
+    let (backend, mut committer) = Backend::open(disk.clone(), path, unsynced)?;
+    let mut cluster = Cluster::restore(&backend)?;
+    cluster.set_max_learners(options.max_learners);
+    let applied = backend.consistent_index().index;
+    let applier = apply_entries(backend, &mut committer, cluster, options.replay.clone(), entries)?;
+    let members = applier.cluster().members().map(|member| member.id);
+    if !members.eq(pairing::members_of(snapshot)) {
+        let reason = "a replay of the WAL leads to other members; check --max-learners";
+        return Err(Refusal::Behind { applied, snapshot: snapshot.index, reason });
     }
+    Ok(committer.repeat_commit()?)
 }
 
 /// Applies and commits the entries that follow the consistent index of a database on which no
@@ -94,7 +90,7 @@ pub fn apply_entries<D: Disk>(
     cluster: Cluster,
     options: apply::Options,
     entries: &[Entry],
-) -> Result<Applier, Error> {
+) -> Result<Applier, Refusal> {
     let conf_state = cluster.conf_state();
     let applied = backend.consistent_index().index;
     let now = Duration::ZERO;

@@ -1,4 +1,4 @@
-//! The ways in which a member can start.
+//! The ways in which a member can start, and its settings.
 
 use cluster::Cluster;
 
@@ -18,4 +18,17 @@ pub enum Start {
     /// As the local member of this cluster, with data from the others. The initial cluster flags
     /// are ignored.
     Successor(Cluster),
+}
+
+/// The startup settings.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The backend options.
+    pub backend: backend::Options,
+    /// The WAL options.
+    pub log: wal::Options,
+    /// The options for a replay of the WAL, as far as the stored records depend on them.
+    pub replay: apply::Options,
+    /// `--max-learners`.
+    pub max_learners: usize,
 }

@@ -1,7 +1,7 @@
 //! The state that a member starts with, restored from files of quorate or of etcd.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use backend::{Backend, Committer};
 use cluster::{Cluster, Correction, Member, Version, save_conf_state, save_storage_version};
@@ -11,10 +11,11 @@ use raft::{
     SnapshotMetadata,
 };
 use replica::Boot;
-use replica::boot::{self, FirstStart, ForceError, Loaded, Opened, Start};
-use replica::data_dir::DataDir;
+use replica::boot::{self, FirstStart, ForceError, Loaded, Start};
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
+
+use crate::startup::{contents, database, files, open, options, restart};
 
 const SNAP_DIR: &str = "/data/member/snap";
 const WAL_DIR: &str = "/wal";
@@ -42,31 +43,12 @@ fn entry(index: u64, change: Option<ConfChange>) -> Entry {
     Entry { term: 1, index, entry_type, data: data.unwrap_or_default().into() }
 }
 
-fn files(disk: &MemDisk) -> DataDir<MemDisk> {
-    DataDir::new(disk.clone(), "/data".as_ref(), Some(WAL_DIR.as_ref()))
-}
-
-fn options() -> boot::Options {
-    let backend = backend::Options {
-        map_bytes: 16 << 20,
-        alloc_bytes: 64 << 10,
-        ..backend::Options::default()
-    };
-    let log = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
-    boot::Options { backend, log, max_learners: 1 }
-}
-
-fn open(disk: &MemDisk) -> Opened<MemDisk> {
-    Opened::open(&files(disk), disk, &options()).expect("a database")
-}
-
 impl Fixture {
     /// A database of the current release in which `applied` entries are applied, and a WAL without
     /// entries.
     fn new(members: &[Member], applied: u64) -> Self {
         let disk = MemDisk::new();
-        disk.create_dir_all(Path::new(SNAP_DIR), 0o700).expect("no fault");
-        let Opened { mut backend, committer, .. } = open(&disk);
+        let (mut backend, committer) = database(&disk);
         let cluster = Cluster::from_members(9, members.iter().cloned());
         cluster.replace_members(&mut backend).expect("stored");
         save_storage_version(Some(Version::new(3, 7, 0)), &mut backend);
@@ -90,13 +72,8 @@ impl Fixture {
     }
 
     fn restart(self) -> Loaded<MemDisk> {
-        restart(open(&self.stop()), &Start::Ordinary).expect("a member")
+        restart(&self.stop(), &Start::Ordinary).expect("a member")
     }
-}
-
-fn restart(mut opened: Opened<MemDisk>, start: &Start) -> Result<Loaded<MemDisk>, boot::Error> {
-    let state = opened.read_log()?.expect("it has begun");
-    opened.resume(state, start)
 }
 
 /// The disk of a member that was killed before the WAL with a leader's snapshot at index 5 was
@@ -109,7 +86,7 @@ fn killed_at_snapshot() -> MemDisk {
     drop((backend, committer));
     let received = Path::new(SNAP_DIR).join("0000000000000005.snap.db");
     disk.rename(Path::new(DB), &received).expect("renamed");
-    drop(open(&disk));
+    drop(database(&disk));
     let record = SnapshotRecord { index: 5, term: 1, conf_state: Some(voters(&[1])) };
     log.save_snapshot(&record).expect("recorded");
     disk.set_failing(Some((Operation::Sync, ErrorKind::Other)));
@@ -123,13 +100,12 @@ fn killed_at_snapshot() -> MemDisk {
 fn a_power_failure_during_a_restart_never_leaves_the_database_ahead_of_the_log() {
     for after in 0.. {
         let disk = killed_at_snapshot();
-        let opened = open(&disk);
         disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
-        let first = restart(opened, &Start::Ordinary).ok();
-        let finished_at = first.map(|loaded| loaded.storage.backend.consistent_index().index);
+        let first = restart(&disk, &Start::Ordinary).ok();
+        let finished_at = first.map(|loaded| loaded.backend.consistent_index().index);
         let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
-        let again = restart(open(&crashed), &Start::Ordinary).expect("a member");
-        let applied = again.storage.backend.consistent_index().index;
+        let again = restart(&crashed, &Start::Ordinary).expect("a member");
+        let applied = again.backend.consistent_index().index;
         assert_eq!(applied, again.snapshot_index, "after {after} operations");
         if let Some(index) = finished_at {
             return assert_eq!((index, applied), (5, 5));
@@ -198,8 +174,8 @@ fn members_of_old_releases_are_corrected() {
         if !has_file {
             snapshotter.purge(0, 5).expect("purged");
         }
-        let mut opened = open(&fixture.stop());
-        let state = opened.read_log().expect("a log").expect("it has begun");
+        let (opened, state) = open(&fixture.stop(), &Start::Ordinary).expect("a database");
+        let state = state.expect("it has begun");
         assert_eq!(state.corrections, [Correction::Promoted(2), Correction::Removed(member(3))]);
         let loaded = opened.resume(state, &Start::Ordinary).expect("a member");
         assert_eq!(loaded.conf_state, voters(&[1, 2]));
@@ -218,8 +194,9 @@ fn a_corrupted_database_counts_as_unused_only_if_it_is_tiny_and_has_no_log() {
         disk.remove(Path::new(DB)).expect("removed");
         let file = disk.open(Path::new(DB), Open::Create(0o600)).expect("a file");
         file.write_all_at(&vec![0xa5; bytes], 0).expect("written");
-        let opened = Opened::open(&files(&disk), &disk, &options());
-        let found = opened.map(|opened| opened.discarded.is_some()).ok();
+        let prepared = boot::prepare(&files(&disk), &Start::Ordinary);
+        let found = prepared.map(|prepared| prepared.accepted.unused_database().is_some()).ok();
+        assert_eq!(open(&disk, &Start::Ordinary).is_ok(), is_unused);
         assert_eq!(found, is_unused.then_some(true), "{bytes} bytes, {has_log}");
     }
 }
@@ -229,9 +206,8 @@ fn an_interrupted_first_start_is_repeated_only_under_its_ids() {
     let cluster = Cluster::from_members(9, [member(1), member(2)]);
     let disk = MemDisk::new();
     let begin = |local, start: Start| {
-        boot::prepare(&files(&disk), &start)?;
-        let mut opened = open(&disk);
-        assert!(opened.read_log()?.is_none());
+        let (opened, state) = open(&disk, &start)?;
+        assert!(state.is_none());
         opened.begin(FirstStart::found(&cluster, local), &start).map(|loaded| loaded.member_id)
     };
     assert!(matches!(begin(1, Start::First(2)), Err(boot::Error::OtherId(2, 1))));
@@ -255,16 +231,6 @@ fn survivor(members: &[Member], change: Option<ConfChangeType>, commit: u64) -> 
     fixture.stop()
 }
 
-fn contents(disk: &MemDisk) -> Vec<(PathBuf, Vec<u8>)> {
-    let read = |(path, len): (PathBuf, u64)| {
-        let mut bytes = vec![0; len as usize];
-        let file = disk.open(&path, Open::Read).expect("a file");
-        file.read_exact_at(&mut bytes, 0).expect("its bytes");
-        (path, bytes)
-    };
-    disk.files(Path::new("/")).into_iter().map(read).collect()
-}
-
 #[test]
 fn a_forced_start_leaves_only_its_member() {
     use ConfChangeType::{AddNode, RemoveNode};
@@ -277,8 +243,7 @@ fn a_forced_start_leaves_only_its_member() {
         (vec![member(LOCAL), learner(2)], Some(RemoveNode), vec![(4, RemoveNode, 2)]),
     ] {
         let disk = survivor(&members, change, 2);
-        boot::prepare(&files(&disk), &Start::Forced).expect("no refusal");
-        let loaded = restart(open(&disk), &Start::Forced).expect("a member");
+        let loaded = restart(&disk, &Start::Forced).expect("a member");
         let Boot::Restart { entries, .. } = loaded.boot else { panic!("begins") };
         assert_eq!(loaded.forced.expect("changes").commit(), entries.len() as u64);
         let changes = entries[3..].iter().map(|entry| {
@@ -311,13 +276,14 @@ fn a_forced_start_keeps_every_write_of_the_wal() {
         let mut fixture = Fixture::new(&members, 1);
         fixture.entries(&logged, 1);
         let disk = fixture.stop();
-        let mut loaded = restart(open(&disk), &Start::Forced).expect("a member");
+        let loaded = restart(&disk, &Start::Forced).expect("a member");
         let forced = loaded.forced.expect("changes");
         assert_eq!(forced.uncommitted(), 3);
-        forced.write(&mut loaded.storage.log, &loaded.storage.snapshotter).expect("no fault");
+        let mut writer = loaded.storage.into_writers().expect("no fault").log;
+        forced.write(&mut writer.log, &writer.snapshotter).expect("no fault");
 
         let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
-        let again = restart(open(&crashed), &Start::Ordinary).expect("a member");
+        let again = restart(&crashed, &Start::Ordinary).expect("a member");
         let Boot::Restart { entries, hard_state, .. } = again.boot else { panic!("begins") };
         assert_eq!([&entries[1], &entries[3]], [&logged[1], &logged[3]]);
         let committed = EntryId { term: hard_state.term, index: hard_state.commit };
@@ -334,18 +300,17 @@ fn a_power_failure_during_a_forced_start_loses_no_write() {
     let change_type = ConfChangeType::RemoveNode;
     let removal = ConfChange { change_type, node_id: LOCAL, ..ConfChange::default() };
     let write = Entry { data: vec![7; 2000].into(), ..entry(3, None) };
-    let force = |disk: &MemDisk| restart(open(disk), &Start::Forced).expect("a member");
+    let force = |disk: &MemDisk| restart(disk, &Start::Forced).expect("a member");
     for change in [None, Some(removal)] {
         for after in 0.. {
             let mut fixture = Fixture::new(&[member(LOCAL), member(2)], 1);
             fixture.entries(&[entry(1, None), entry(2, change.clone()), write.clone()], 1);
             let disk = fixture.stop();
-            let mut loaded = force(&disk);
+            let loaded = force(&disk);
+            let mut writer = loaded.storage.into_writers().expect("no fault").log;
             disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
-            let written = loaded
-                .forced
-                .expect("changes")
-                .write(&mut loaded.storage.log, &loaded.storage.snapshotter);
+            let written =
+                loaded.forced.expect("changes").write(&mut writer.log, &writer.snapshotter);
             for seed in 0..32 {
                 let mut state = seed;
                 let crashed = disk.crashed_with(Survival::Some, |bound| {
@@ -387,11 +352,11 @@ fn a_forced_start_leaves_no_uncommitted_snapshot_wherever_the_power_fails() {
     let writes =
         [3, 4, 5].map(|index| Entry { data: vec![7; 40_000].into(), ..entry(index, None) });
     let force = |disk: &MemDisk, fault| {
-        let mut loaded = restart(open(disk), &Start::Forced).expect("a member");
+        let loaded = restart(disk, &Start::Forced).expect("a member");
+        let mut writer = loaded.storage.into_writers().expect("no fault").log;
         disk.set_fault(fault);
-        let boot::Storage { log, snapshotter, .. } = &mut loaded.storage;
-        let written = loaded.forced.take().expect("changes").write(log, snapshotter);
-        written.map(|_| loaded)
+        let written = loaded.forced.expect("changes").write(&mut writer.log, &writer.snapshotter);
+        written.map(|_| (loaded.boot, writer.log))
     };
     for later_entries in [&[][..], &writes] {
         for after in 0.. {
@@ -399,12 +364,12 @@ fn a_forced_start_leaves_no_uncommitted_snapshot_wherever_the_power_fails() {
             let is_finished = force(&disk, Some(Fault { after, error: ErrorKind::Other })).is_ok();
             for survival in [Survival::Nothing, Survival::All] {
                 let disk = disk.crashed_with(survival, |_| 0);
-                let Loaded { boot, mut storage, .. } = force(&disk, None).expect("no fault");
+                let (boot, mut log) = force(&disk, None).expect("no fault");
                 let Boot::Restart { entries, .. } = boot else { panic!("begins") };
                 assert!(later_entries.iter().all(|entry| entries.contains(entry)), "{after}");
                 // The commit index passes the snapshot.
                 let state = HardState { term: 1, vote: LOCAL, commit: 20 };
-                storage.log.save(&state, &[], true).expect("saved");
+                log.save(&state, &[], true).expect("saved");
                 let records = wal::valid_snapshots(&disk, Path::new(WAL_DIR)).expect("records");
                 assert!(records.iter().all(|record| record.index == 0), "{after}: {records:?}");
                 let names = disk.list(Path::new(SNAP_DIR)).expect("a directory");
@@ -422,13 +387,14 @@ fn a_forced_start_leaves_no_uncommitted_snapshot_wherever_the_power_fails() {
 #[test]
 fn a_snapshot_that_the_log_has_gone_on_without_is_not_installed() {
     let disk = with_uncommitted_snapshot(&[]);
-    let mut loaded = restart(open(&disk), &Start::Ordinary).expect("a member");
+    let loaded = restart(&disk, &Start::Ordinary).expect("a member");
+    let mut writers = loaded.storage.into_writers().expect("no fault");
     let later_entries = Vec::from_iter((3..=10).map(|index| entry(index, None)));
     let state = HardState { term: 1, vote: LOCAL, commit: 10 };
-    loaded.storage.log.save(&state, &later_entries, true).expect("saved");
-    drop(loaded);
-    let loaded = restart(open(&disk), &Start::Ordinary).expect("a member");
-    assert_eq!((loaded.snapshot_index, loaded.storage.backend.consistent_index().index), (0, 1));
+    writers.log.log.save(&state, &later_entries, true).expect("saved");
+    drop(writers);
+    let loaded = restart(&disk, &Start::Ordinary).expect("a member");
+    assert_eq!((loaded.snapshot_index, loaded.backend.consistent_index().index), (0, 1));
 }
 
 #[test]
@@ -448,9 +414,11 @@ fn a_forced_start_that_could_not_serve_is_rejected_before_any_file_changes() {
         let early = boot::prepare(&files(&disk), &Start::Forced).expect_err(reason).to_string();
         assert!(early.contains(reason), "{early}");
         assert!(contents(&disk) == before, "{reason}");
-        // The first check is left out if another process has the database at that moment.
-        let late = restart(open(&disk), &Start::Forced).expect_err(reason);
-        assert_eq!(late.to_string(), early);
+        // After a replay, only the second check knows the members.
+        if let Ok((opened, state)) = open(&disk, &Start::Ordinary) {
+            let late = opened.resume(state.expect("it has run"), &Start::Forced);
+            assert_eq!(late.expect_err(reason).to_string(), early);
+        }
     }
 }
 
@@ -463,7 +431,10 @@ fn a_member_whose_removal_is_applied_is_not_forced() {
     let removal = ConfChange { change_type, node_id: LOCAL, ..ConfChange::default() };
     let mut cluster = Cluster::from_members(9, members);
     cluster.apply_conf_change(&removal, &mut fixture.backend).expect("a removal");
-    assert!(matches!(boot::check_force(&files(&fixture.stop())), Err(ForceError::Removed)));
+    assert!(matches!(
+        boot::prepare(&files(&fixture.stop()), &Start::Forced),
+        Err(boot::Error::Force(ForceError::Removed))
+    ));
 }
 
 #[test]
@@ -471,9 +442,12 @@ fn a_standby_that_waits_for_the_data_of_a_failover_is_not_forced() {
     let mut fixture = Fixture::new(&[], 0);
     fixture.entries(&[], 0);
     let disk = fixture.stop();
-    boot::check_force(&files(&disk)).expect("etcd would serve");
+    boot::prepare(&files(&disk), &Start::Forced).expect("etcd would serve");
     disk.open(Path::new("/data/member/takeover"), Open::Create(0o600)).expect("a record");
-    assert!(matches!(boot::check_force(&files(&disk)), Err(ForceError::NoData)));
+    assert!(matches!(
+        boot::prepare(&files(&disk), &Start::Forced),
+        Err(boot::Error::Force(ForceError::NoData))
+    ));
 }
 
 #[test]
@@ -485,6 +459,6 @@ fn a_database_without_a_term_gets_that_of_the_wal() {
         let conf_state = Some(voters(&[LOCAL]));
         let record = SnapshotRecord { index: snapshot_index, term: 1, conf_state };
         fixture.log.save_snapshot(&record).expect("recorded");
-        assert_eq!(fixture.restart().storage.backend.consistent_index().term, 1);
+        assert_eq!(fixture.restart().backend.consistent_index().term, 1);
     }
 }

@@ -91,7 +91,7 @@ impl Member {
         drop(self);
         let (backend, committer) = open(&files);
         let view = committer.view();
-        let cache = IndexCache::take(&files, &Start::Ordinary, &cluster(1, 9), &view, MODIFIED);
+        let cache = IndexCache::load(&files, &Start::Ordinary, &cluster(1, 9), &view, MODIFIED);
         let cache = cache.expect("a valid cache");
         assert!(cache.equals_scan(&backend.reader()).expect("an intact database"));
         Self::restore(files, backend, committer, Some(cache))
@@ -150,20 +150,17 @@ impl Member {
         IndexCache::save(&self.files, &self.applier, free_pages.as_ref(), MODIFIED, is_late)
     }
 
-    fn take(&self) -> Result<IndexCache, Error> {
-        self.take_as(&Start::Ordinary, &cluster(1, 9), MODIFIED)
+    fn load(&self) -> Result<IndexCache, Error> {
+        self.load_as(&Start::Ordinary, &cluster(1, 9), MODIFIED)
     }
 
-    fn take_as(
+    fn load_as(
         &self,
         start: &Start,
         cluster: &Cluster,
         modified: u64,
     ) -> Result<IndexCache, Error> {
-        let result =
-            IndexCache::take(&self.files, start, cluster, &self.committer.view(), modified);
-        assert!(!self.has_cache(), "a cache is used once");
-        result
+        IndexCache::load(&self.files, start, cluster, &self.committer.view(), modified)
     }
 
     fn has_cache(&self) -> bool {
@@ -253,7 +250,7 @@ proptest! {
         }
         member.settle();
         member.save().expect("saved");
-        let cache = member.take().expect("a valid cache");
+        let cache = member.load().expect("a valid cache");
         prop_assert!(cache.equals_scan(&member.applier.backend().reader()).expect("intact"));
     }
 }
@@ -291,14 +288,14 @@ fn a_file_that_is_truncated_extended_or_has_a_flipped_bit_is_rejected() {
     });
     for bad in truncated.chain(flipped).chain([[&bytes[..], &[0]].concat()]) {
         member.put_back(&bad);
-        let result = member.take();
+        let result = member.load();
         assert!(
             matches!(result, Err(Error::Disk(error)) if error.kind() == ErrorKind::InvalidData)
         );
     }
     member.put_back(&bytes);
-    member.take().expect("a valid cache");
-    assert!(matches!(member.take(), Err(Error::Missing)));
+    member.load().expect("a valid cache");
+    assert!(matches!(member.load(), Err(Error::Missing)));
 }
 
 #[test]
@@ -307,7 +304,7 @@ fn a_file_of_another_member_commit_or_kind_of_start_is_rejected() {
     let bytes = member.saved_bytes();
     let reason = |member: &Member, start, cluster, modified| {
         member.put_back(&bytes);
-        member.take_as(&start, &cluster, modified).expect_err("rejected").to_string()
+        member.load_as(&start, &cluster, modified).expect_err("rejected").to_string()
     };
     assert!(reason(&member, Start::Ordinary, cluster(2, 9), MODIFIED).contains("another member"));
     assert!(reason(&member, Start::Ordinary, cluster(1, 8), MODIFIED).contains("another member"));
@@ -400,7 +397,7 @@ fn a_disk_that_fails_while_saving_leaves_nothing_that_is_accepted() {
         member.files.disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
         let saved = member.save();
         member.files.disk.set_fault(None);
-        assert_eq!(member.take().is_ok(), saved.is_ok());
+        assert_eq!(member.load().is_ok(), saved.is_ok());
         if saved.is_ok() {
             return;
         }

@@ -10,18 +10,21 @@ use backend::Bucket;
 use bytes::Bytes;
 use cluster::{Cluster, Member, Version};
 use mvcc::Rev;
-use platform::{Disk, File, MemDisk, Open};
+use platform::{Disk, File, MemDisk, Open, Survival};
 use prost::Message as _;
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
-use replica::invariants::{
-    Directory, NewerVersion, RECORD_FINDINGS_MAX, check_directory, check_record, check_records,
-};
+use replica::boot::Start;
+use replica::data_dir::StateFile;
+use replica::invariants::{RECORD_FINDINGS_MAX, check_record, check_records};
+use replica::survey::{NewerVersion, Survey};
 use wal::snap::{Snapshotter, db_name};
 use wal::{SnapshotRecord, Wal};
 
-const SNAP_DIR: &str = "/snap";
+use crate::startup::{self, contents, restart, restore_applier, verify};
+
+const SNAP_DIR: &str = "/data/member/snap";
 const WAL_DIR: &str = "/wal";
 const SNAPSHOT_INDEX: u64 = 5;
 const SNAP_FILE: &str = "0000000000000001-0000000000000005.snap";
@@ -175,11 +178,45 @@ fn write_records(disk: &MemDisk, name: &str, records: &Records) {
     tx.commit().expect("committed");
 }
 
+/// What a tool reports: the findings, or else the refusal. Startup must agree.
 fn findings(disk: &MemDisk) -> Vec<String> {
-    let file = bolt::open_read_only(disk, &in_snap_dir("db")).expect("a database");
-    let directory = Directory { disk, snap_dir: Path::new(SNAP_DIR), wal_dir: Path::new(WAL_DIR) };
-    let findings = check_records(&file).into_iter().chain(check_directory(&directory, &file));
-    findings.map(|finding| finding.to_string()).collect()
+    let records = check_records(&bolt::open_read_only(disk, &in_snap_dir("db")).expect("a file"));
+    let mut findings = Vec::from_iter(records.iter().map(ToString::to_string));
+    let verdict = verify(disk).map_err(|refusal| refusal.to_string());
+    match &verdict {
+        Ok(others) => findings.extend(others.iter().map(ToString::to_string)),
+        Err(refusal) if findings.is_empty() => findings.push(refusal.clone()),
+        Err(_) => {}
+    }
+    match (refusal_at_start(disk), verdict) {
+        (refusal, Err(expected)) => assert_eq!(refusal, Some(expected)),
+        (Some(refusal), Ok(_)) => assert!(!findings.is_empty(), "a tool misses that {refusal}"),
+        (None, Ok(_)) => {}
+    }
+    findings
+}
+
+/// Starts a member on a copy that also has files which a start removes. A refusal must leave all.
+fn refusal_at_start(disk: &MemDisk) -> Option<String> {
+    let disk = &disk.crashed_with(Survival::All, |_| 0);
+    let expendable =
+        [in_snap_dir("db.tmp.1"), startup::files(disk).state_path(StateFile::IndexCache)];
+    for path in &expendable {
+        disk.open(path, Open::Create(0o600)).expect("a file");
+    }
+    let before = contents(disk);
+    let loaded = restart(disk, &Start::Ordinary);
+    match loaded.and_then(|loaded| Ok(restore_applier(&loaded).map(|_| loaded.storage)?)) {
+        Ok(mut storage) => {
+            storage.remove_orphans().and_then(|()| storage.into_writers()).expect("no fault");
+            assert!(expendable.iter().all(|path| !disk.exists(path).expect("no fault")));
+            None
+        }
+        Err(refusal) => {
+            assert!(contents(disk) == before, "a file has changed, although {refusal}");
+            Some(refusal.to_string())
+        }
+    }
 }
 
 fn findings_after(inject_fault: impl FnOnce(&mut Files)) -> Vec<String> {
@@ -467,9 +504,10 @@ fn a_newer_version_is_found_wherever_it_shows_until_a_downgrade_ends_it() {
         change(&mut files);
         let disk = &files.write();
         let file = bolt::open_read_only(disk, &in_snap_dir("db")).expect("a database");
-        let directory =
-            Directory { disk, snap_dir: Path::new(SNAP_DIR), wal_dir: Path::new(WAL_DIR) };
-        let found = [Some(&file), None].map(|file| NewerVersion::of_directory(&directory, file));
+        let dir = startup::files(disk);
+        let found = [Some(&file), None].map(|file| NewerVersion::of_directory(&dir, file, None));
+        let survey = Survey::with_database(&dir, Ok(Some(file)));
+        assert_eq!(survey.newer_version(), expected[0], "case {number}");
         assert_eq!(found, expected, "case {number}");
     }
 }

@@ -8,4 +8,5 @@ mod members;
 mod pairing;
 mod replay;
 mod scripts;
+mod startup;
 mod wal_reads;

@@ -1,7 +1,6 @@
 //! Starts on a WAL beside a database from another moment, or from another cluster.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -11,21 +10,14 @@ use cluster::{Cluster, Member, Version};
 use platform::{Disk, Fault, File, MemDisk, Open, Survival};
 use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
-use replica::boot::{self, Error, Mismatch, Opened, Start};
-use replica::data_dir::{DataDir, StateFile};
-use replica::invariants::{Directory, Finding, check_directory};
+use replica::boot::{self, Error, Start};
+use replica::data_dir::StateFile;
+use replica::invariants::Finding;
 use replica::origin::Origin;
+use replica::survey::{Mismatch, Refusal};
 use wal::{SnapshotRecord, Wal};
 
-fn files(disk: &MemDisk) -> DataDir<MemDisk> {
-    DataDir::new(disk.clone(), "/data".as_ref(), Some("/wal".as_ref()))
-}
-
-fn options() -> boot::Options {
-    let backend = backend::Options { map_bytes: 1 << 20, alloc_bytes: 0, ..Default::default() };
-    let log = wal::Options { segment_bytes: 16 << 10, ..Default::default() };
-    boot::Options { backend, log, max_learners: 1 }
-}
+use crate::startup::{contents, database, files, open, options, restart, restore_applier, verify};
 
 /// The committed entries of a cluster.
 #[derive(Clone)]
@@ -100,7 +92,7 @@ impl History {
         boot::prepare(&files(&disk), &Start::Ordinary).expect("folders");
         let pages = bolt::Options { page_size: 1024, map_bytes: 0, alloc_bytes: 0, no_sync: false };
         bolt::Db::open(disk.clone(), &files(&disk).database_path(), pages).expect("a file");
-        let Opened { mut backend, mut committer, .. } = open(&disk).expect("a database");
+        let (mut backend, mut committer) = database(&disk);
         committer.add_checksums(&mut backend, |_| ()).expect("checksums");
         cluster::save_storage_version(Some(Version::STORAGE_MAX), &mut backend);
         let now = Duration::ZERO;
@@ -129,7 +121,7 @@ impl History {
             Wal::create(disk.clone(), "/wal".as_ref(), &ids, options().log).expect("a WAL");
         log.save(&HardState::default(), before, true).expect("saved");
         if let Some(last) = self.entries[..snapshot].last() {
-            let file = open(&self.database(snapshot)).expect("a database").committer.view();
+            let file = database(&self.database(snapshot)).1.view();
             let conf_state = cluster::conf_state_of(&file).ok();
             log.save_snapshot(&SnapshotRecord { index: last.index, term: last.term, conf_state })
                 .expect("saved");
@@ -147,20 +139,16 @@ fn put(key: u8, value: &'static str) -> pb::PutRequest {
     pb::PutRequest { key: vec![key].into(), value: value.into(), ..Default::default() }
 }
 
-fn open(disk: &MemDisk) -> Result<Opened<MemDisk>, Error> {
-    Opened::open(&files(disk), disk, &options())
-}
-
 fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk {
-    let mut opened = open(&disk).expect("a database");
-    edit(&mut opened.backend);
-    opened.committer.commit(opened.backend.freeze().expect("rows")).expect("a commit");
+    let (mut backend, mut committer) = database(&disk);
+    edit(&mut backend);
+    committer.commit(backend.freeze().expect("rows")).expect("a commit");
     disk
 }
 
 /// Removes the record of the last request, as any commit by etcd or by a tool does.
 fn without_request(disk: MemDisk) -> MemDisk {
-    open(&disk).expect("a database").committer.repeat_commit().expect("a commit");
+    database(&disk).1.repeat_commit().expect("a commit");
     disk
 }
 
@@ -173,36 +161,23 @@ struct Started {
 }
 
 fn start(disk: &MemDisk) -> Result<Started, Error> {
-    let mut opened = open(disk)?;
-    opened.read_log()?;
+    let (opened, _) = open(disk, &Start::Ordinary)?;
     let store = mvcc::Store::read_only(opened.backend.reader()).expect("a store");
     Ok(Started {
         applied: opened.backend.consistent_index().index,
         hash: store.hash_kv(0).expect("a hash").0,
-        page_size: opened.committer.view().page_size(),
+        page_size: opened.storage.committer.view().page_size(),
     })
 }
 
-/// Checks that the start is rejected, and changes no file.
+/// Checks that the start is refused as a tool predicts, and changes no file.
 #[track_caller]
-fn rejection(disk: &MemDisk) -> Error {
-    let read = |(path, len): (PathBuf, u64)| {
-        let mut bytes = vec![0; len as usize];
-        disk.open(&path, Open::Read).expect("a file").read_exact_at(&mut bytes, 0).expect("read");
-        (path, bytes)
-    };
-    let contents = || disk.files(Path::new("/")).into_iter().map(read).collect::<Vec<_>>();
-    let before = contents();
-    let error = start(disk).expect_err("a refusal");
-    assert!(contents() == before, "{error}");
-    error
-}
-
-fn verify(disk: &MemDisk) -> Vec<Finding> {
-    let file = bolt::open_read_only(disk, &files(disk).database_path()).expect("a database");
-    let directory =
-        Directory { disk, snap_dir: "/data/member/snap".as_ref(), wal_dir: "/wal".as_ref() };
-    check_directory(&directory, &file)
+fn rejection(disk: &MemDisk) -> Refusal {
+    let before = contents(disk);
+    let Err(Error::Refused(refusal)) = start(disk) else { panic!("no refusal") };
+    assert!(contents(disk) == before, "{refusal}");
+    assert_eq!(verify(disk).expect_err("a refusal").to_string(), refusal.to_string());
+    refusal
 }
 
 #[test]
@@ -227,14 +202,15 @@ fn the_database_of_any_earlier_moment_starts() {
     for snapshot in [0, 4, last] {
         for applied in 1..=last {
             let disk = history.beside(history.database(applied), snapshot);
-            let needs_replay = matches!(verify(&disk)[..], [Finding::NeedsReplay(_)]);
+            let needs_replay =
+                matches!(verify(&disk).expect("accepted")[..], [Finding::NeedsReplay(_)]);
             assert_eq!(needs_replay, applied < snapshot, "{applied} {snapshot}");
             let expected = start(&history.beside(history.database(applied.max(snapshot)), 0));
             let expected = expected.expect("a start");
             assert_eq!(start(&disk).expect("a start"), expected);
             let of_etcd = history.beside(without_request(history.database(applied)), snapshot);
             assert_eq!(start(&of_etcd).expect("a start"), expected);
-            assert!(verify(&disk).is_empty(), "{:?}", verify(&disk));
+            assert!(verify(&disk).is_ok_and(|findings| findings.is_empty()), "{:?}", verify(&disk));
         }
     }
 }
@@ -246,7 +222,7 @@ fn a_power_failure_during_a_replay_loses_nothing() {
     for after in 0.. {
         let disk = history.beside(history.database(3), 6);
         disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
-        let is_complete = open(&disk).and_then(|mut opened| opened.read_log()).is_ok();
+        let is_complete = open(&disk, &Start::Ordinary).is_ok();
         for survival in [Survival::Nothing, Survival::All] {
             let crashed = disk.crashed_with(survival, |_| 0);
             assert_eq!(start(&crashed).expect("a start"), expected, "after {after} operations");
@@ -272,7 +248,7 @@ fn nothing_is_replayed_without_proof() {
         history.beside(without_request(twin.database(3)), 6),
         history.beside(without_request(same_end.database(3)), 6),
     ] {
-        assert!(matches!(rejection(&disk), Error::DatabaseBehind { .. }));
+        assert!(matches!(rejection(&disk), Refusal::Behind { .. }));
     }
 }
 
@@ -283,7 +259,7 @@ fn a_database_newer_than_the_wal_is_rejected() {
         earlier.clone().change(ConfChangeType::AddNode, 2).change(ConfChangeType::RemoveNode, 1);
     for snapshot in [0, 2] {
         let error = rejection(&earlier.beside(later.database(5), snapshot));
-        assert!(matches!(error, Error::DatabaseAhead { applied: 5, last: 3, .. }), "{error}");
+        assert!(matches!(error, Refusal::Ahead { applied: 5, last: 3 }), "{error}");
     }
 }
 
@@ -299,8 +275,7 @@ fn the_database_of_another_cluster_is_rejected_at_any_index() {
         for snapshot in [0, 5, 7] {
             for applied in [3, 6, 7] {
                 let disk = local.beside(other.database(applied), snapshot);
-                assert!(matches!(rejection(&disk), Error::Foreign(_)));
-                assert!(matches!(verify(&disk).last(), Some(Finding::Foreign(_))));
+                assert!(matches!(rejection(&disk), Refusal::Foreign(_)));
             }
             rejection(&local.beside(other.database(8), snapshot));
         }
@@ -320,9 +295,9 @@ fn the_last_request_tells_twins_apart_whatever_they_have_written() {
         let last = local.entries.len();
         for snapshot in [0, 3, last] {
             let disk = local.beside(workload(History::twin(&[1, 2, 3])).database(last), snapshot);
-            assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Request(_))));
-            open(&disk).expect("a database").committer.defrag().expect("a copy");
-            assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Request(_))));
+            assert!(matches!(rejection(&disk), Refusal::Foreign(Mismatch::Request(_))));
+            database(&disk).1.defrag().expect("a copy");
+            assert!(matches!(rejection(&disk), Refusal::Foreign(Mismatch::Request(_))));
             start(&local.beside(local.database(last), snapshot)).expect("its own database");
         }
     }
@@ -344,17 +319,9 @@ fn restored(history: &History, members: u64) -> MemDisk {
 
 /// Starts apply, and determines the origin.
 fn origin(disk: &MemDisk) -> Option<Origin> {
-    let mut opened = open(disk).expect("a database");
-    let state = opened.read_log().expect("a start").expect("a WAL");
-    let loaded = opened.resume(state, &Start::Ordinary).expect("a member");
-    let boot::Loaded { storage, cluster, conf_state, snapshot_index, boot, began_empty, .. } =
-        loaded;
-    let options = apply::Options::default();
-    let now = Duration::ZERO;
-    let (applier, _hub) =
-        Applier::restore(storage.backend, options, cluster, conf_state, snapshot_index, now)
-            .expect("a state");
-    Origin::establish(&storage.files, &boot, began_empty, &applier).expect("no fault")
+    let loaded = restart(disk, &Start::Ordinary).expect("a member");
+    let applier = restore_applier(&loaded).expect("a state");
+    Origin::establish(&files(disk), &loaded.boot, loaded.began_empty, &applier).expect("no fault")
 }
 
 #[test]
@@ -364,7 +331,7 @@ fn a_restored_database_does_not_start_beside_the_former_wal() {
     // With a snapshot at 2, the former cluster was itself restored.
     for snapshot in [0, 2, 4] {
         let disk = later.beside(restored(&former, 2), snapshot);
-        assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Restored)), "{snapshot}");
+        assert!(matches!(rejection(&disk), Refusal::Foreign(Mismatch::Restored)), "{snapshot}");
     }
 
     // The same snapshot is restored a second time, so the WAL has none of its writes.
@@ -373,7 +340,7 @@ fn a_restored_database_does_not_start_beside_the_former_wal() {
     let disk = founded.beside(restored(&former, 2), 2);
     disk.rename("/wal".as_ref(), "/data/member/wal".as_ref()).expect("moved");
     let disk = used.beside(disk, 2);
-    assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Restored)));
+    assert!(matches!(rejection(&disk), Refusal::Foreign(Mismatch::Restored)));
 }
 
 #[test]
@@ -487,7 +454,7 @@ fn without_the_last_request_records_contradict_only_if_corruption_cannot_explain
         for snapshot in [0, last] {
             let disk = logged.beside(without_request(stored.database(last)), snapshot);
             if is_foreign {
-                assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Writes)));
+                assert!(matches!(rejection(&disk), Refusal::Foreign(Mismatch::Writes)));
             } else {
                 start(&disk).expect("a start");
             }
@@ -502,7 +469,7 @@ fn clusters_that_share_an_initial_member_are_distinguished() {
         let other = History::bootstrapped(initial_members).puts("abcd", "1");
         for snapshot in [0, 3, 6] {
             let error = rejection(&local.beside(other.database(4), snapshot));
-            assert!(matches!(error, Error::Foreign(Mismatch::Members)), "{error}");
+            assert!(matches!(error, Refusal::Foreign(Mismatch::Members)), "{error}");
         }
     }
 }

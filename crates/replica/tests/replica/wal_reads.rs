@@ -7,11 +7,12 @@ use std::sync::mpsc::{self, Sender};
 use cluster::{Cluster, Member, Version};
 use platform::{Call, Disk, Layer, Layered, MemDisk};
 use raft::{ConfState, Entry, EntryId, HardState, Snapshot, SnapshotMetadata};
-use replica::boot::{self, Opened, Start};
-use replica::data_dir::DataDir;
+use replica::boot::{self, Start};
 use replica::{Boot, LogWriter};
 use wal::snap::Snapshotter;
 use wal::{Lookup, Wal};
+
+use crate::startup::{self, database, files};
 
 const TERM: u64 = 2;
 /// Each segment has ten entries. The last one begins at 91.
@@ -32,16 +33,6 @@ impl Layer for Reads {
     }
 }
 
-fn files<D: Disk>(disk: &D) -> DataDir<D> {
-    DataDir::new(disk.clone(), "/data".as_ref(), Some("/wal".as_ref()))
-}
-
-fn options() -> boot::Options {
-    let backend = backend::Options { map_bytes: 1 << 20, alloc_bytes: 0, ..Default::default() };
-    let log = wal::Options { segment_bytes: SEGMENT_BYTES, ..Default::default() };
-    boot::Options { backend, log, max_learners: 1 }
-}
-
 fn snapshot(index: u64) -> Snapshot {
     let conf_state = ConfState::from_voters(vec![1]);
     Snapshot { metadata: SnapshotMetadata { conf_state, index, term: TERM }, ..Snapshot::default() }
@@ -54,9 +45,7 @@ fn snapshotter(disk: &MemDisk) -> Snapshotter<MemDisk> {
 /// A stopped member that has taken these snapshots, and purged the first of its ten segments.
 fn member(snapshots: &[u64]) -> MemDisk {
     let disk = MemDisk::new();
-    boot::prepare(&files(&disk), &Start::Ordinary).expect("directories");
-    let Opened { mut backend, mut committer, .. } =
-        Opened::open(&files(&disk), &disk, &options()).expect("a database");
+    let (mut backend, mut committer) = database(&disk);
     let member = Member { id: 1, peer_urls: vec!["http://m1:1".into()], ..Member::default() };
     Cluster::from_members(9, [member]).replace_members(&mut backend).expect("stored");
     cluster::save_storage_version(Some(Version::STORAGE_MAX), &mut backend);
@@ -64,7 +53,8 @@ fn member(snapshots: &[u64]) -> MemDisk {
     committer.commit(backend.freeze().expect("a batch")).expect("committed");
 
     let ids = wal::Metadata { node_id: 1, cluster_id: 9 };
-    let log = Wal::create(disk.clone(), Path::new("/wal"), &ids, options().log).expect("a WAL");
+    let options = wal::Options { segment_bytes: SEGMENT_BYTES, ..Default::default() };
+    let log = Wal::create(disk.clone(), Path::new("/wal"), &ids, options).expect("a WAL");
     let mut writer = LogWriter { log, snapshotter: snapshotter(&disk) };
     for index in 1..=LAST {
         let data = vec![1; ENTRY_BYTES].into();
@@ -89,9 +79,8 @@ fn segments(disk: &MemDisk) -> Vec<PathBuf> {
 fn restart(disk: &MemDisk) -> Result<(u64, Vec<usize>), boot::Error> {
     let (reads, paths) = mpsc::channel();
     let counted = Layered::new(disk.clone(), Reads(reads));
-    let mut opened = Opened::open(&files(&counted), &counted, &options())?;
-    let state = opened.read_log()?.expect("it has run");
-    let loaded = opened.resume(state, &Start::Ordinary)?;
+    let loaded = startup::restart(&counted, &Start::Ordinary)?;
+    loaded.storage.into_writers()?;
     let Boot::Restart { hard_state, before_first, entries, .. } = loaded.boot else {
         panic!("it has run");
     };

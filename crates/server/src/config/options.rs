@@ -114,7 +114,12 @@ pub(crate) fn boot(config: &Config, options: &LaunchOptions) -> boot::Options {
         backend.map_bytes = SMALL_MAP_BYTES;
         log.segment_bytes = SMALL_SEGMENT_BYTES;
     }
-    boot::Options { backend, log, max_learners: config.max_learners }
+    let replay = apply::Options {
+        lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
+        lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,
+        ..apply::Options::default()
+    };
+    boot::Options { backend, log, replay, max_learners: config.max_learners }
 }
 
 /// The backend options. An explicit batch interval applies to every batch, as in etcd.

@@ -8,9 +8,10 @@ use std::{io, thread};
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
 use heal::{Blocker, HealFiles, Join, Precheck, Round, StartupConfig, StartupRecovery, Step};
-use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile, Throttle, fs};
+use platform::{Clock, Disk, File, OsClock, OsDisk, Throttle, fs};
 use replica::boot::Start;
 use replica::data_dir::{DataDir, StateFile};
+use replica::survey::{Access, Locked, Refusal};
 use settings::ExtraSettings;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -29,8 +30,9 @@ use crate::ports::peer_port::PeerPort;
 use crate::ports::probe_port::ProbePort;
 use crate::shared::spawn::{join, new_runtime};
 use crate::start::data_dir::lock;
+use crate::start::failure::StartFailure;
 use crate::start::systemd_report::StartReport;
-use crate::start::{discovery, resolve, version_check};
+use crate::start::{discovery, resolve};
 use crate::{Config, LaunchError};
 
 /// The delay between two rounds of peer queries.
@@ -59,16 +61,20 @@ pub(super) fn admit(
     tls: &Tls,
     files: &DataDir<OsDisk>,
     report: &StartReport,
-) -> Result<Start, LaunchError> {
+) -> Result<Start, StartFailure> {
     report.working("self-heal: checking the data directory");
     let to_launch_error = |err| disk_error(files, err);
-    let wal_lock = lock::try_lock(files).or_else(|_| {
+    let try_lock = || Ok(files.try_lock(Access::Write)?);
+    let locked = try_lock().or_else(|_| {
         // As without self-healing, a second process with the same ports exits instead of waiting.
         drop(PeerPort::bind(config)?);
-        lock::wait(&files.database_path(), || lock::try_lock(files))
+        lock::wait(&files.database_path(), try_lock)
     })?;
+    if let Some(newer) = locked.newer_version() {
+        return Err(Refusal::Newer(newer).into());
+    }
     let resumed_mode =
-        StartupRecovery::resume(files, config.force_new_cluster).map_err(to_launch_error)?;
+        StartupRecovery::resume(&locked, config.force_new_cluster).map_err(to_launch_error)?;
     if config.force_new_cluster && !matches!(resumed_mode, Some(Start::Forced)) {
         warn!(
             advice = "remove the flag. To force a new cluster from this data all the same, start once without --self-heal",
@@ -83,16 +89,12 @@ pub(super) fn admit(
     }
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
-    // Checked again, because a newer release may have held the database until now.
-    version_check::check_files(files)?;
     let _probes = if extra_settings.join() { Some(ProbePort::open(config)?) } else { None };
     let has_journal =
         OsDisk.exists(&files.state_path(StateFile::Journal)).map_err(to_launch_error)?;
-    let mut recovery = StartupRecovery::new(
-        files.clone(),
-        local_member_info(config, extra_settings, has_journal)?,
-    )
-    .map_err(to_launch_error)?;
+    let mut recovery =
+        StartupRecovery::new(&locked, local_member_info(config, extra_settings, has_journal)?)
+            .map_err(to_launch_error)?;
     if extra_settings.join() {
         recovery = recovery.with_join(join_options(config, extra_settings));
     }
@@ -140,7 +142,7 @@ pub(super) fn admit(
             recovery,
             querier,
             files,
-            wal_lock,
+            locked,
             report,
             runtime,
             started_at: Instant::now(),
@@ -232,14 +234,14 @@ struct RecoveryLoop<'a> {
     querier: PeerQuerier,
     words: shell::MemberWords,
     files: &'a DataDir<OsDisk>,
-    wal_lock: wal::Lock<OsFile>,
+    locked: Locked<OsDisk>,
     report: &'a StartReport,
     runtime: Runtime,
     started_at: Instant,
 }
 
 impl RecoveryLoop<'_> {
-    fn run(mut self, mut incoming: mpsc::Receiver<IncomingRequest>) -> Result<Start, LaunchError> {
+    fn run(mut self, mut incoming: mpsc::Receiver<IncomingRequest>) -> Result<Start, StartFailure> {
         let files = self.files;
         let report = self.report;
         let to_launch_error = |err| disk_error(files, err);
@@ -247,7 +249,7 @@ impl RecoveryLoop<'_> {
         let mut log_throttle = Throttle::new(LOG_REPEAT_INTERVAL);
         loop {
             self.repair_pages().map_err(to_launch_error)?;
-            let Self { recovery, querier, runtime, started_at, wal_lock, .. } = &mut self;
+            let Self { recovery, querier, runtime, started_at, locked, .. } = &mut self;
             let hash_target = recovery
                 .revision_to_compare()
                 .map(|revision| HashTarget { revision, database_bytes });
@@ -260,10 +262,7 @@ impl RecoveryLoop<'_> {
             while let Ok(request) = incoming.try_recv() {
                 recovery.on_call(request.from, request.to, request.peer_urls);
             }
-            // Another process may have started in a directory that had nothing to lock.
-            drop(std::mem::take(wal_lock));
-            *wal_lock =
-                lock::wait(&files.database_path(), || Ok(wal::lock(&OsDisk, &files.wal_dir)?))?;
+            lock::wait(&files.database_path(), || Ok(locked.renew_wal()?))?;
             let mut step = recovery.step(&responses).map_err(to_launch_error)?;
             if let Step::Copy(url) = &step {
                 step = self.copy_database(url).map_err(to_launch_error)?;
@@ -307,7 +306,7 @@ impl RecoveryLoop<'_> {
                 }
                 Step::Refuse(rejection) => {
                     let rejection = rejection.describe(&self.words);
-                    return Err(LaunchError::Join(format!("self-heal: {rejection}")));
+                    return Err(LaunchError::Join(format!("self-heal: {rejection}")).into());
                 }
             }
             self.runtime.block_on(async {
@@ -353,7 +352,7 @@ impl RecoveryLoop<'_> {
             Round::default()
         });
         // Installing the copy opens the WAL.
-        drop(std::mem::take(&mut self.wal_lock));
+        self.locked.release_wal();
         let step =
             self.recovery.take_copy(&Round { elapsed: self.started_at.elapsed(), ..responses })?;
         if matches!(step, Step::Start(_)) {

@@ -23,6 +23,7 @@ use crate::ports::connection_limit::FdBudget;
 use crate::shared::Shared;
 use crate::standby::SharedDetector;
 use crate::start::data_dir::{self, Loaded};
+use crate::start::failure::StartFailure;
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
 use crate::storage::disk_guard::DiskGuard;
@@ -256,7 +257,7 @@ impl Disks {
         context: &LaunchContext<'_>,
         clock: OsClock,
         start_mode: &Start,
-    ) -> Result<(Self, Loaded<MemberDisk>), LaunchError> {
+    ) -> Result<(Self, Loaded<MemberDisk>), StartFailure> {
         let LaunchContext { config, security, options, .. } = context;
         let max_wals = config.max_wals as usize;
         let guard = DiskGuard::new(config.files(), max_wals, config.request_timeout(), clock);

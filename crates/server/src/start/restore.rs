@@ -7,14 +7,16 @@ use backend::Committer;
 use cluster::Version;
 use mvcc::watch::Hub;
 use platform::{Clock, Disk};
-use replica::boot::{Forced, Loaded, Start, Storage, check_pages};
+use replica::boot::{Forced, Loaded, Start, Storage, Writers, check_pages};
 use replica::data_dir::StateFile;
 use replica::origin::{self, Origin};
+use replica::survey::Refusal;
 use replica::{Boot, LogWriter, Replica};
-use tracing::info;
+use tracing::{info, warn};
 use transport::Tls;
 
 use super::announce;
+use super::failure::StartFailure;
 use crate::LaunchError;
 use crate::config::options;
 use crate::config::version_pin::VersionPin;
@@ -49,7 +51,7 @@ pub(crate) enum DataCheck {
     Hashes,
 }
 
-/// Checks the data, and restores everything.
+/// Checks the data, and restores everything. The files change only once that has succeeded.
 pub(crate) fn restore<D: Disk>(
     shared: &Shared<'_>,
     tls: &Tls,
@@ -58,18 +60,17 @@ pub(crate) fn restore<D: Disk>(
     start_mode: &Start,
     data_check: DataCheck,
     version_pin: VersionPin,
-) -> Result<Restored<D>, LaunchError> {
+) -> Result<Restored<D>, StartFailure> {
     let Shared { config, extra_settings, resources, clock, .. } = *shared;
-    let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
-    let Storage { mut backend, mut committer, log: wal, snapshotter, wal_dir, db, files } = storage;
-    add_checksums(&mut backend, &mut committer)?;
+    let Loaded { member_id, cluster, backend, mut storage, boot, peers, forced, .. } = loaded;
     if data_check == DataCheck::Pages {
-        check_pages(start_mode, &backend.reader()).map_err(LaunchError::Database)?;
+        check_pages(start_mode, &backend.reader()).map_err(Refusal::from)?;
     }
     // With several members, the version is raised once the versions of all of them are known.
     let is_single_member = peers.is_empty() && cluster.members().len() < 2;
     let first_version = if is_single_member { version_pin.highest() } else { Version::CLUSTER_MIN };
-    let saved_index = index_cache::load(&config.files(), start_mode, &cluster, &mut committer);
+    let saved_index =
+        index_cache::load(&config.files(), start_mode, &cluster, &mut storage.committer);
     let (mut applier, hub) = Applier::restore_with(
         backend,
         saved_index,
@@ -87,7 +88,58 @@ pub(crate) fn restore<D: Disk>(
         loaded.snapshot_index,
         clock.monotonic(),
     )
-    .map_err(|err| LaunchError::database(&db, &err))?;
+    .map_err(Refusal::from)?;
+    let reader = applier.reader();
+    if data_check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {
+        corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
+    }
+    info!("current-rev" = reader.current_revision(), "kvstore restored");
+    let files = &storage.dir;
+    let origin =
+        Origin::establish(files, &boot, loaded.began_empty, &applier).map_err(|err| match err {
+            origin::Error::Keys(err) => {
+                StartFailure::Refused(apply::RestoreError::Store(err).into())
+            }
+            origin::Error::Backend(err) => err.into(),
+            origin::Error::Disk(source) => {
+                LaunchError::disk("access", &files.state_path(StateFile::Origin), source).into()
+            }
+        })?;
+    announce::quota(config);
+    let options =
+        options::replica(config, extra_settings, resources, member_id, applier.leases(), clock);
+    let wal_dir = files.wal_dir.clone();
+    let replica = Replica::new(options, boot).map_err(|source| LaunchError::Boot {
+        wal_dir: wal_dir.clone(),
+        db: files.database_path(),
+        source,
+    })?;
+    let Writers { committer, log: writer, .. } = begin_writing(storage, &mut applier)?;
+    resume_progress(shared, &mut applier);
+    Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers, origin })
+}
+
+/// Makes the first changes to the files, and logs them.
+fn begin_writing<D: Disk>(
+    mut storage: Storage<D>,
+    applier: &mut Applier,
+) -> Result<Writers<D>, Refusal> {
+    let dir = storage.dir.clone();
+    storage.remove_orphans()?;
+    add_checksums(applier.backend_at_start(), &mut storage.committer)?;
+    let writers = storage.into_writers()?;
+    for name in &writers.orphans {
+        info!(path = %dir.snap_dir().join(name).display(), "removed orphaned temporary file");
+    }
+    if writers.is_repaired {
+        warn!(path = %dir.wal_dir.display(), "repaired the torn tail of the log");
+    }
+    Ok(writers)
+}
+
+/// Continues the periodic tasks whose progress an earlier run has stored.
+fn resume_progress(shared: &Shared<'_>, applier: &mut Applier) {
+    let Shared { config, clock, .. } = *shared;
     if applier.reader().has_quotas() {
         ProgressFile::quota_usage(config)
             .load(|record| applier.resume_written(record, clock.monotonic(), clock.unix_time()));
@@ -98,29 +150,4 @@ pub(crate) fn restore<D: Disk>(
     } else {
         revision_ages.remove();
     }
-    let reader = applier.reader();
-    if data_check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {
-        corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
-    }
-    info!("current-rev" = reader.current_revision(), "kvstore restored");
-    let origin =
-        Origin::establish(&files, &boot, loaded.began_empty, &applier).map_err(
-            |err| match err {
-                origin::Error::Disk(source) => {
-                    LaunchError::disk("access", &files.state_path(StateFile::Origin), source)
-                }
-                origin::Error::Keys(_) | origin::Error::Backend(_) => {
-                    LaunchError::database(&db, &err)
-                }
-            },
-        )?;
-    announce::quota(config);
-    let options =
-        options::replica(config, extra_settings, resources, member_id, applier.leases(), clock);
-    let replica = match Replica::new(options, boot) {
-        Ok(replica) => replica,
-        Err(source) => return Err(LaunchError::Boot { wal_dir, db, source }),
-    };
-    let writer = LogWriter { log: wal, snapshotter };
-    Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers, origin })
 }

@@ -36,7 +36,7 @@ impl ClosedDatabase {
     }
 }
 
-/// Uses up the cache. Returns `None` if startup must scan the database.
+/// Returns `None` if startup must scan the database.
 pub(crate) fn load<D: Disk>(
     files: &DataDir<OsDisk>,
     start_mode: &Start,
@@ -46,7 +46,7 @@ pub(crate) fn load<D: Disk>(
     const SCANNING: &str = "scanning the database to build the key index";
     let started_at = Instant::now();
     let result = modified(files).map_err(Error::from).and_then(|modified| {
-        IndexCache::take(files, start_mode, cluster, &committer.view(), modified)
+        IndexCache::load(files, start_mode, cluster, &committer.view(), modified)
     });
     let path = files.state_path(StateFile::IndexCache);
     let path = path.display();

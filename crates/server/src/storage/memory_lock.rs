@@ -30,7 +30,8 @@ struct LockedMap {
 impl MemoryLock {
     /// Locks the pages that the database has at startup.
     pub(crate) fn new<D: Disk>(storage: &Storage<D>) -> Self {
-        let mut lock = Self { path: storage.db.clone(), locked_map: None, has_failed: false };
+        let mut lock =
+            Self { path: storage.dir.database_path(), locked_map: None, has_failed: false };
         lock.update(storage.committer.view().size(), true);
         lock
     }

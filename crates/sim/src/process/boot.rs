@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroUsize;
-use std::path::Path;
 use std::time::Duration;
 
 use apply::{Applier, DefragSlots};
@@ -12,7 +11,8 @@ use replica::boot::{self, FirstStart, Start};
 use replica::data_dir::DataDir;
 use replica::lazy::{ApplyNotifications, DeferredCommit};
 use replica::origin::Origin;
-use replica::{LogWriter, Replica, TimeLimits};
+use replica::survey::Refusal;
+use replica::{Replica, TimeLimits};
 
 use super::keep_alives::KeepAlives;
 use super::space::{DiskGuard, GuardedDisk};
@@ -138,27 +138,22 @@ impl Process {
     ) -> Result<Self, Exit> {
         let guard = DiskGuard::default();
         let files = files_on(Layered::new(disk.clone(), guard.clone()));
-        let findings = match wal::exists(disk, &files.wal_dir).map_err(disk_error)? {
-            true => invariants::in_directory(disk, Path::new("/data/member/snap"), &files.wal_dir),
-            false => Vec::new(),
-        };
+        let findings = invariants::in_directory(disk);
         let loaded = load(start, &files, identity, settings)?;
         let id = loaded.member_id;
-        let boot::Storage { mut backend, mut committer, mut log, snapshotter, wal_dir, .. } =
-            loaded.storage;
-        committer.add_checksums(&mut backend, |_| ()).map_err(disk_error)?;
-        let cache = index_cache::take(&files, start, &loaded.cluster, &backend.reader())?;
+        let mut storage = loaded.storage;
+        let cache = index_cache::load(&files, start, &loaded.cluster, &loaded.backend.reader())?;
         let has_used_index_cache = cache.is_some();
-        let (applier, hub) = Applier::restore_with(
-            backend,
-            cache.map(|cache| cache.install(&mut committer)),
+        let (mut applier, hub) = Applier::restore_with(
+            loaded.backend,
+            cache.map(|cache| cache.install(&mut storage.committer)),
             apply_options(id, &identity.name, settings, seed),
             loaded.cluster,
             loaded.conf_state,
             loaded.snapshot_index,
             now,
         )
-        .map_err(disk_error)?;
+        .map_err(refused)?;
         let options = replica::Options {
             id,
             tick: settings.tick,
@@ -179,8 +174,11 @@ impl Process {
         let origin = Origin::establish(&files, &loaded.boot, loaded.began_empty, &applier)
             .map_err(disk_error)?;
         let replica = Replica::new(options, loaded.boot).map_err(disk_error)?;
+        storage.remove_orphans().map_err(refused)?;
+        storage.committer.add_checksums(applier.backend_at_start(), |_| ()).map_err(refused)?;
+        let boot::Writers { committer, mut log, .. } = storage.into_writers().map_err(refused)?;
         if let Some(forced) = loaded.forced {
-            forced.write(&mut log, &snapshotter).map_err(disk_error)?;
+            forced.write(&mut log.log, &log.snapshotter).map_err(disk_error)?;
         }
         Ok(Self {
             id,
@@ -201,8 +199,8 @@ impl Process {
             pending_snapshots: None,
             history: None,
             origin,
-            log: LogWriter { log, snapshotter },
-            wal_dir,
+            log,
+            wal_dir: files.wal_dir,
             retention: replica::Retention::default(),
             disk: disk.clone(),
             committer,
@@ -229,6 +227,15 @@ pub(super) fn files_on<D: platform::Disk>(disk: D) -> DataDir<D> {
     DataDir::new(disk, "/data".as_ref(), None)
 }
 
+/// Only a failed disk and lost data may lead to self-healing.
+fn refused(error: impl Into<Refusal>) -> Exit {
+    match error.into() {
+        refusal @ Refusal::Disk(_) => disk_error(refusal),
+        refusal if heal::is_data_loss(&refusal) => disk_error(refusal),
+        refusal => Exit::Refused(refusal.to_string()),
+    }
+}
+
 /// Runs the steps of [`boot`], with the identity in place of the flags.
 fn load(
     start: &Start,
@@ -240,6 +247,7 @@ fn load(
         boot::Error::Force(_) | boot::Error::OtherId(..) | boot::Error::TooManyLearners => {
             Exit::Rejected(err.to_string())
         }
+        boot::Error::Refused(refusal) => refused(refusal),
         _ => disk_error(err),
     };
     let options = boot::Options {
@@ -252,12 +260,12 @@ fn load(
             ..backend::Options::default()
         },
         log: wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() },
+        replay: apply::Options::default(),
         max_learners: settings.max_learners,
     };
-    boot::prepare(files, start).map_err(failed)?;
-    let mut opened = boot::Opened::open(files, &files.disk, &options).map_err(failed)?;
-    opened.snapshotter.remove_orphans().map_err(disk_error)?;
-    if let Some(state) = opened.read_log().map_err(failed)? {
+    let prepared = boot::prepare(files, start).map_err(failed)?;
+    let (opened, state) = prepared.open(files.disk.clone(), &options).map_err(failed)?;
+    if let Some(state) = state {
         return opened.resume(state, start).map_err(failed);
     }
     let wal::Metadata { node_id, cluster_id } = opened.logged_ids.unwrap_or(identity.metadata);

@@ -50,13 +50,13 @@ impl Process {
 }
 
 /// Returns the cache if startup accepts it. It must then equal the result of a scan.
-pub(super) fn take<D: Disk>(
+pub(super) fn load<D: Disk>(
     files: &DataDir<D>,
     start: &Start,
     cluster: &Cluster,
     database: &backend::Reader,
 ) -> Result<Option<IndexCache>, Exit> {
-    let Ok(cache) = IndexCache::take(files, start, cluster, &database.snapshot(), MODIFIED) else {
+    let Ok(cache) = IndexCache::load(files, start, cluster, &database.snapshot(), MODIFIED) else {
         return Ok(None);
     };
     match cache.equals_scan(database).map_err(disk_error)? {

@@ -1,14 +1,14 @@
 //! Checks that a member's files remain compatible with etcd, without affecting the run.
 
-use std::path::Path;
-
 use backend::Bucket;
 use crc32c::crc32c_append;
 use platform::{MemDisk, Survival};
-use replica::invariants::{Directory, Finding, check_directory, check_records_from};
-use wal::snap::Snapshotter;
+use replica::data_dir::DataDir;
+use replica::invariants::{Finding, check_directory, check_records_from};
+use replica::survey::Access;
 
 use super::Process;
+use super::boot::files_on;
 use crate::observer::Observer;
 
 /// The database records that were already checked. Reading all records after each commit would
@@ -58,19 +58,22 @@ impl CheckedRecords {
 }
 
 /// Checks the files at startup. It reads a copy, because the disk counts the reads that fail.
-pub(super) fn in_directory(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) -> Vec<Finding> {
-    let disk = &disk.crashed_with(Survival::All, |_| 0);
-    check_newest_snapshot(disk, snap_dir, wal_dir);
-    let Ok(file) = bolt::open_read_only(disk, &snap_dir.join("db")) else { return Vec::new() };
-    let mut findings = check_directory(&Directory { disk, snap_dir, wal_dir }, &file);
+pub(super) fn in_directory(disk: &MemDisk) -> Vec<Finding> {
+    let dir = files_on(disk.crashed_with(Survival::All, |_| 0));
+    check_newest_snapshot(&dir);
+    let survey = dir.try_lock(Access::Read).expect("no process uses the copy").survey();
+    let file = survey.readable_database().cloned();
+    // Startup reports a refusal itself.
+    let Ok(accepted) = survey.verdict() else { return Vec::new() };
+    let mut findings = check_directory(&dir, &accepted);
     findings.retain(|finding| !matches!(finding, Finding::Unreadable(_)));
-    findings.extend(CheckedRecords::default().check(&file));
+    findings.extend(file.iter().flat_map(|file| CheckedRecords::default().check(file)));
     findings
 }
 
 /// Checks that a start from the newest `.snap` file chooses the record that all segments lead to.
-fn check_newest_snapshot(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) {
-    if let Some(id) = Snapshotter::new(disk.clone(), snap_dir).newest_id()
+fn check_newest_snapshot(dir @ DataDir { disk, wal_dir, .. }: &DataDir<MemDisk>) {
+    if let Some(id) = dir.snapshotter().newest_id()
         && let Some((newest, _)) = wal::Reading::at_newest(disk, wal_dir, id)
         && let Ok(all) = wal::valid_snapshots(disk, wal_dir)
     {

@@ -59,7 +59,7 @@ impl World {
             _ if self.has_operator_errors() => self.after(SECOND, Action::Boot(node)),
             Exit::Removed => {}
             Exit::Panic(reason) => self.observer.violation(format!("panic: {reason}")),
-            Exit::Fatal(reason) | Exit::Rejected(reason) => {
+            Exit::Fatal(reason) | Exit::Refused(reason) | Exit::Rejected(reason) => {
                 self.observer.violation(format!("m{node} can't go on: {reason}"))
             }
         }
@@ -186,7 +186,8 @@ impl World {
                 process.check_ids(&host.identity)?;
             }
             if heals {
-                boot::check_pages(start, process.reader.backend()).map_err(Exit::Disk)?;
+                boot::check_pages(start, process.reader.backend())
+                    .map_err(|error| Exit::Disk(error.to_string()))?;
             }
             Ok(process)
         });

@@ -14,18 +14,18 @@ use cobra::Input;
 use mvcc::{CompactionProgress, Rev, Store};
 use platform::fs::{self, Stat as _};
 use platform::{Disk, OsDisk};
+use replica::data_dir::{CORRUPTED_QUARANTINE, DataDir};
+use replica::survey::{Access, Locked, Refusal};
 use serde_json::json;
 use stdio::stop::Stop;
 
 use super::{Session, warn_if_diverged};
 use crate::command::restore::reject_newer_release;
-use crate::command::{Out, path_flag};
-use crate::database::{self, Database, LockTimeout, WalLock};
+use crate::command::{Out, data_dir, path_flag};
+use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result, Words};
 use crate::{newer_release, progress};
 
-/// The quarantine directory for the replaced database, shared with self-healing.
-const QUARANTINE_DIR: &str = "member/damaged/snap";
 /// How many records a compaction removes in one commit.
 const COMPACTION_BATCH_LIMIT: usize = 10_000;
 
@@ -38,14 +38,10 @@ fn restore_advice(Words { store, .. }: &Words) -> String {
 
 /// The files of the member.
 struct Member {
-    data_dir: PathBuf,
-    wal_dir: PathBuf,
+    locked: Locked<OsDisk>,
     wal_metadata: wal::Metadata,
-    /// The database must have reached this index, or the member would not start.
-    snapshot_index: u64,
-    /// The database, if it opens. It is locked.
+    /// The database, if it opens.
     file: Option<ReadTx>,
-    _wal_lock: WalLock,
 }
 
 /// A database that is made from the backup. It may be decrypted, so it does not outlast the
@@ -56,8 +52,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let member = Member::open(input)?;
     let session = Session::open(input)?;
     let RepairReport { pages, is_rebuilt } =
-        if member.is_intact() { RepairReport::default() } else { repair(&session, &member)? };
-    let dir = member.data_dir.display();
+        if member.is_intact()? { RepairReport::default() } else { repair(&session, &member)? };
+    let dir = member.locked.dir.path.display();
+    let old_file = member.locked.dir.quarantined_database_path(CORRUPTED_QUARANTINE);
     match (pages, is_rebuilt) {
         _ if session.is_json => {
             writeln!(out, "{}", json!({ "mended_pages": pages, "rebuilt": is_rebuilt }))
@@ -70,7 +67,8 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         (_, true) => writeln!(
             out,
             "Rebuilt the database from the backup and the log. Start the member. The old file, if there was one, is now \
-             {dir}/{QUARANTINE_DIR}/db; delete it when you have checked the data."
+             {}; delete it when you have checked the data.",
+            old_file.display()
         ),
     }?;
     Ok(())
@@ -105,7 +103,7 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<RepairReport> {
     }
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
     let mut rebuild_temp_db = |target: &Target<'_>| {
-        let temp_db = TempDatabase::replacing_stale(&member.data_dir)?;
+        let temp_db = TempDatabase::replacing_stale(&member.locked.dir)?;
         session.wait_or_stop(&mut stop, backup::rebuild(&session.store, target, &temp_db.0))?;
         let database = Database::open(&temp_db.0, LockTimeout::of(session.input))?;
         reject_newer_release(&database.backend.reader())?;
@@ -115,7 +113,7 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<RepairReport> {
     if let Some(file) = member.file.as_ref().filter(|file| file.has_checksums()) {
         let (mut source, _temp_db) = rebuild_temp_db(&target)?;
         pages = progress::step("mending pages", || repair_pages(file, &mut source))?;
-        if member.is_intact() {
+        if member.is_intact()? {
             return Ok(RepairReport { pages, is_rebuilt: false });
         }
     }
@@ -158,38 +156,41 @@ fn repair_pages(file: &ReadTx, source: &mut Database) -> Result<usize> {
 
 impl Member {
     fn open(input: &Input) -> Result<Self> {
-        let data_dir = path_flag(input, "data-dir").unwrap_or(Path::new(".")).to_owned();
-        let wal_dir = path_flag(input, "wal-dir")
-            .map_or_else(|| database::wal_dir(&data_dir), Path::to_owned);
-        let path = database::db_path(&data_dir);
-        let (file, wal_lock) = database::open_for_repair(&path, &wal_dir, LockTimeout::of(input))?;
-        newer_release::reject_directory(&data_dir, &wal_dir, file.as_ref())?;
-        if data_dir.is_regular_file() || !wal::exists(&OsDisk, &wal_dir)? {
+        let dir = data_dir(input, path_flag(input, "data-dir").unwrap_or(Path::new(".")));
+        let no_wal = || {
             let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
-            let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
-            return Err(failure.with_advice(advice).with_commands(restore_advice));
+            let failure = Failure::new(format!("there is no log in {}", dir.wal_dir.display()));
+            failure.with_advice(advice).with_commands(restore_advice)
+        };
+        if dir.path.is_regular_file() {
+            return Err(no_wal());
         }
-        let read = wal::valid_snapshots(&OsDisk, &wal_dir).and_then(|mut snapshots| {
-            let snapshot = snapshots.pop().unwrap_or_default();
-            Ok((wal::open_for_read(&OsDisk, &wal_dir, &snapshot)?.metadata, snapshot.index))
-        });
-        let (ids, snapshot_index) = read.map_err(|error| {
+        let locked = database::lock(&dir, Access::Write, LockTimeout::of(input))?;
+        let survey = locked.survey();
+        newer_release::reject(&dir.path, survey.newer_version())?;
+        let file = survey.readable_database().cloned();
+        let wal = survey.wal.map_err(|error| {
             Failure::new(format!("a backup cannot repair the log: {error}"))
                 .with_commands(restore_advice)
         })?;
-        Ok(Self { data_dir, wal_dir, wal_metadata: ids, snapshot_index, file, _wal_lock: wal_lock })
+        Ok(Self { locked, wal_metadata: wal.ok_or_else(no_wal)?.replay().metadata, file })
     }
 
-    fn is_intact(&self) -> bool {
-        self.file.as_ref().is_some_and(|file| {
-            let index = backend::ConsistentIndex::of_file(file).unwrap_or_default().index;
-            let has_snapshot = || {
-                let name = wal::snap::db_name(self.snapshot_index);
-                database::snap_dir(&self.data_dir).join(name).is_present()
-            };
-            (index >= self.snapshot_index || has_snapshot())
-                && crate::corruption::find(file, bolt::Scope::Buckets).is_empty()
-        })
+    /// Whether the database needs no repair. Fails if the member would not start for a reason that
+    /// a backup does not remedy.
+    fn is_intact(&self) -> Result<bool> {
+        let has_intact_pages =
+            |file| crate::corruption::find(file, bolt::Scope::Buckets).is_empty();
+        if !self.file.as_ref().is_some_and(has_intact_pages) {
+            return Ok(false);
+        }
+        match self.locked.survey().verdict() {
+            Ok(accepted) => Ok(accepted.entries_to_replay() == 0),
+            Err(Refusal::Corrupted(_) | Refusal::Behind { .. }) => Ok(false),
+            Err(refusal) => Err(Failure::context("a backup cannot repair this")(refusal)
+                .with_advice("No file was changed. Check --data-dir and --wal-dir.")
+                .with_commands(restore_advice)),
+        }
     }
 
     /// The records that can still be read.
@@ -199,20 +200,21 @@ impl Member {
 
     /// Replaces the database with the rebuilt one, and quarantines the old file.
     fn install(&self, temp_db: &TempDatabase) -> Result {
-        let path = database::db_path(&self.data_dir);
-        let dir = database::snap_dir(&self.data_dir);
+        let path = self.locked.dir.database_path();
+        let dir = self.locked.dir.snap_dir();
         let dir_metadata = fs::metadata(&dir).map_err(Failure::disk("stat", &dir))?;
         let keep_owner = |path: &Path| {
             platform::keep_owner(path, &dir_metadata).map_err(Failure::disk("chown", path))
         };
         keep_owner(&temp_db.0)?;
         if path.is_present() {
-            let quarantine_dir = self.data_dir.join(QUARANTINE_DIR);
+            let old_file = self.locked.dir.quarantined_database_path(CORRUPTED_QUARANTINE);
+            let quarantine_dir = old_file.parent().expect("it is in a directory");
             OsDisk
-                .create_dir_all(&quarantine_dir, 0o700)
-                .map_err(Failure::disk("mkdir", &quarantine_dir))?;
+                .create_dir_all(quarantine_dir, 0o700)
+                .map_err(Failure::disk("mkdir", quarantine_dir))?;
             quarantine_dir.ancestors().take(2).try_for_each(keep_owner)?;
-            fs::rename(&path, quarantine_dir.join("db")).map_err(Failure::disk("rename", &path))?;
+            fs::rename(&path, &old_file).map_err(Failure::disk("rename", &path))?;
         }
         fs::rename(&temp_db.0, &path).map_err(Failure::disk("rename", &temp_db.0))?;
         OsDisk.sync_dir_if_possible(&dir).map_err(Failure::disk("sync", &dir))
@@ -220,8 +222,8 @@ impl Member {
 }
 
 impl TempDatabase {
-    fn replacing_stale(data_dir: &Path) -> Result<Self> {
-        let dir = database::snap_dir(data_dir);
+    fn replacing_stale(data_dir: &DataDir<OsDisk>) -> Result<Self> {
+        let dir = data_dir.snap_dir();
         OsDisk.create_dir_all(&dir, 0o700).map_err(Failure::disk("mkdir", &dir))?;
         // A member also removes a file of this name at startup.
         let temp_db = || Self(dir.join("db.tmp.repair"));

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use cobra::Input;
 use platform::fs::{self, DirEntry, File, Stat as _, TryLockError};
 use platform::{Disk, Open, OsDisk};
+use replica::data_dir::DataDir;
 
 use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
 use crate::command::{path_flag, quoted};
 use crate::database::LockTimeout;
 use crate::failure::{Failure, Result};
-use crate::{database, log};
+use crate::log;
 
 pub(super) const DIR_MODE: u32 = 0o700;
 /// The directory in which `fsck` puts the files that it recovers. A new ext4 volume has it, and
@@ -27,8 +28,7 @@ const SNAPSHOT_DIRS: [&str; 4] = [".snapshot", ".snapshots", ".zfs", "#snapshot"
 /// attempt.
 #[derive(Debug)]
 pub(super) struct Destination {
-    pub(super) data_dir: PathBuf,
-    pub(super) wal_dir: PathBuf,
+    pub(super) dir: DataDir<OsDisk>,
     /// The directories that this process has created, and that hold only its own files.
     created_dirs: Vec<PathBuf>,
     /// The lock on a WAL directory that existed before. Such a directory may be a mount point, and
@@ -57,15 +57,14 @@ impl Destination {
             None
         };
         let data_dir = old_data_dir.as_ref().map_or(data_dir, OldDataDir::new_dir);
-        let wal_dir = flag_path("wal-dir").unwrap_or_else(|| database::wal_dir(&data_dir));
-        if has_data(&data_dir, &wal_dir) {
+        let dir = DataDir::new(OsDisk, &data_dir, flag_path("wal-dir").as_deref());
+        if has_data(&data_dir, &dir.wal_dir) {
             let message = format!("data-dir {} not empty or could not be read", quoted(&data_dir));
             return Err(Failure::new(message));
         }
         let created_dirs = Vec::new();
         let destination = Self {
-            data_dir,
-            wal_dir,
+            dir,
             created_dirs,
             existing_wal_dir: None,
             has_started_wal: false,
@@ -76,22 +75,26 @@ impl Destination {
     }
 
     fn check_wal_dir(&self) -> Result {
-        if has_data(&self.wal_dir, &self.wal_dir) { Err(self.wal_dir_exists()) } else { Ok(()) }
+        if has_data(&self.dir.wal_dir, &self.dir.wal_dir) {
+            Err(self.wal_dir_exists())
+        } else {
+            Ok(())
+        }
     }
 
     fn wal_dir_exists(&self) -> Failure {
-        Failure::new(format!("wal-dir {} exists", quoted(&self.wal_dir)))
+        Failure::new(format!("wal-dir {} exists", quoted(&self.dir.wal_dir)))
     }
 
     /// Creates the directories. Of two restores to the same place, only one passes this step.
     pub(super) fn create(&mut self) -> Result {
-        let member = self.data_dir.join("member");
+        let member = self.dir.member_dir();
         // `member` exists if the WAL volume is mounted inside it.
         let mut dirs = if member.is_directory() { Vec::new() } else { vec![member] };
-        dirs.push(database::snap_dir(&self.data_dir));
-        if self.wal_dir.is_directory() {
-            let dir = platform::open_folder(&self.wal_dir)
-                .map_err(Failure::disk("open", &self.wal_dir))?;
+        dirs.push(self.dir.snap_dir());
+        if self.dir.wal_dir.is_directory() {
+            let dir = platform::open_folder(&self.dir.wal_dir)
+                .map_err(Failure::disk("open", &self.dir.wal_dir))?;
             // Windows and some network file systems cannot lock a directory. The check in
             // `start_wal` remains there.
             if matches!(fs::try_lock(&dir), Err(TryLockError::WouldBlock)) {
@@ -99,7 +102,7 @@ impl Destination {
             }
             self.existing_wal_dir = Some(dir);
         } else {
-            dirs.push(self.wal_dir.clone());
+            dirs.push(self.dir.wal_dir.clone());
         }
         for dir in dirs {
             let dir = fs::absolute(&dir).map_err(Failure::disk("mkdir", &dir))?;
@@ -126,7 +129,7 @@ impl Destination {
     fn has_member(&self, db_path: &Path) -> bool {
         let has_other_wal = !self.has_started_wal
             && self.existing_wal_dir.is_none()
-            && wal::exists(&OsDisk, &self.wal_dir).unwrap_or(false);
+            && wal::exists(&OsDisk, &self.dir.wal_dir).unwrap_or(false);
         has_other_wal
             || matches!(
                 bolt::open_locked(&OsDisk, db_path, Open::Read),
@@ -148,7 +151,7 @@ impl Destination {
 impl Drop for Destination {
     fn drop(&mut self) {
         // Errors are ignored: the one that has ended the restore is more useful.
-        let db_path = database::db_path(&self.data_dir);
+        let db_path = self.dir.database_path();
         if !db_path.is_present() || self.has_member(&db_path) {
             // Any file is another process's, so only empty directories are removed.
             for dir in self.created_dirs.iter().rev() {
@@ -157,7 +160,7 @@ impl Drop for Destination {
             return;
         }
         if self.has_started_wal && self.existing_wal_dir.is_some() {
-            for entry in fs::read_dir(&self.wal_dir).into_iter().flatten().flatten() {
+            for entry in fs::read_dir(&self.dir.wal_dir).into_iter().flatten().flatten() {
                 if entry
                     .path()
                     .extension()

@@ -11,15 +11,16 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use platform::fs::{self, DirEntry, Stat as _};
-use platform::{Disk, OsDisk, OsFile};
+use platform::{Disk, OsDisk};
+use replica::data_dir::MEMBER;
+use replica::survey::{Access, Locked};
 
 use super::destination::DIR_MODE;
 use crate::command::quoted;
-use crate::database::{self, LockTimeout, WalLock};
+use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::log;
 
-const MEMBER: &str = "member";
 /// The name of the old `member` directory's hard links until they are complete.
 const LINKS: &str = "member.tmp";
 const PREFIX: &str = "set-aside-";
@@ -33,8 +34,7 @@ pub(super) struct OldDataDir {
     data_dir: PathBuf,
     dir: PathBuf,
     /// These keep a member from starting on the old data meanwhile.
-    database_lock: Option<OsFile>,
-    wal_lock: WalLock,
+    locks: Option<Locked<OsDisk>>,
     timeout: LockTimeout,
 }
 
@@ -55,9 +55,9 @@ impl OldDataDir {
     /// Creates `set-aside-N` with the lowest free number. Fails if a member runs on the data
     /// directory, or has its WAL elsewhere.
     pub(super) fn create(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
-        let wal_dir = database::wal_dir(data_dir);
-        if database::db_path(data_dir).is_present() && !wal_dir.is_present() {
-            let dir = quoted(&wal_dir);
+        let files = database::data_dir(data_dir);
+        if files.database_path().is_present() && !files.wal_dir.is_present() {
+            let dir = quoted(&files.wal_dir);
             let problem = format!(
                 "{dir} does not exist, so the member may replay an old log over the restored data"
             );
@@ -67,14 +67,14 @@ impl OldDataDir {
                 .with_advice(SEPARATE_WAL_ADVICE)
                 .with_advice(&advice));
         }
-        let (database_lock, wal_lock) = database::lock(data_dir, timeout)?;
+        let locks = Some(database::lock(&files, Access::Read, timeout)?);
         let mut number = 1_u64;
         loop {
             let dir = data_dir.join(format!("{PREFIX}{number}"));
             match fs::create_dir_with_mode(&dir, DIR_MODE) {
                 Ok(()) => {
                     let data_dir = data_dir.to_owned();
-                    return Ok(Self { data_dir, dir, database_lock, wal_lock, timeout });
+                    return Ok(Self { data_dir, dir, locks, timeout });
                 }
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
                 Err(error) => return Err(Failure::disk("mkdir", &dir)(error)),
@@ -100,9 +100,10 @@ impl OldDataDir {
 
     fn try_swap(&mut self) -> Result {
         // A member may have started meanwhile, if there was no file to lock.
-        drop(std::mem::take(&mut self.wal_lock));
-        let locks = database::lock(&self.data_dir, self.timeout)?;
-        self.database_lock = None;
+        self.locks.iter_mut().for_each(Locked::release_wal);
+        let locks =
+            database::lock(&database::data_dir(&self.data_dir), Access::Read, self.timeout)?;
+        self.locks = None;
         // Windows does not rename a directory in which any process has a file open.
         let _locks = platform::is_unix().then_some(locks);
         let member_dir = self.data_dir.join(MEMBER);

@@ -9,8 +9,9 @@ use backend::ConsistentIndex;
 use platform::OsDisk;
 use platform::fs;
 use raft::{Entry, EntryType};
+use replica::data_dir::DataDir;
 
-use crate::{database, log};
+use crate::log;
 
 const ADVICE: &str = "if the WAL is intact and of the same member, they can be kept: start etcd \
                       with --force-new-cluster on a copy of that data directory, stop it with \
@@ -29,10 +30,9 @@ pub(super) fn warn(path: &Path, database: &bolt::ReadTx) {
 /// The number of requests that only the WAL has. `None` if no WAL continues the database.
 fn count(path: &Path, file: &bolt::ReadTx) -> Option<usize> {
     let path = fs::canonicalize(path).ok()?;
-    let data_dir = path.ancestors().find(|dir| database::db_path(dir) == path)?;
+    let dir = DataDir::of_database(OsDisk, &path, None)?;
     let applied = ConsistentIndex::of_file(file).ok()?.index;
-    let (replay, _) =
-        wal::read_until_damage(&OsDisk, &database::wal_dir(data_dir), applied).ok()?;
+    let (replay, _) = wal::read_until_damage(&OsDisk, &dir.wal_dir, applied).ok()?;
     let is_request =
         |entry: &&Entry| entry.entry_type == EntryType::Normal && !entry.data.is_empty();
     Some(replay.entries.iter().filter(is_request).count())

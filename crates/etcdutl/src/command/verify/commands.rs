@@ -8,10 +8,10 @@ use bolt::salvage::{Loss, Salvage, State};
 use cobra::Input;
 use platform::fs;
 use platform::{MemDisk, OsDisk};
-use replica::invariants::{Directory, Finding, check_directory};
+use replica::data_dir::DataDir;
+use replica::survey::Survey;
 
 use crate::command::path_flag;
-use crate::database;
 
 /// The advice for a file outside a data directory, which no member runs on.
 pub(super) const OTHER_COPY: &str = "Use another copy of this file, or save a new snapshot if the cluster still runs. If the file comes from a member's data directory, verify that directory, too.";
@@ -27,8 +27,9 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
     if !is_lossless && !salvage.has_elements() {
         return format!("No row of this file can be kept.\n{other_repairs}");
     }
-    let data_dir = data_dir(db);
-    let base_path = data_dir.map_or(db.to_owned(), |data_dir| data_dir.join("db"));
+    let wal_dir_flag = path_flag(input, "wal-dir");
+    let data_dir = DataDir::of_database(OsDisk, db, wal_dir_flag);
+    let base_path = data_dir.as_ref().map_or(db.to_owned(), |dir| dir.path.join("db"));
     let [copy, old, restored] = [".salvaged", ".damaged", ".restored"]
         .map(|suffix| shell::path(&unused_path(&base_path, suffix)));
     let file = shell::path(db);
@@ -41,17 +42,12 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
     };
     let auth_flag = if crate::salvage::lacks_root_user(salvage) { " --disable-auth" } else { "" };
     lines.push(format!("  etcdutl bbolt surgery salvage {file} --output {copy}{auth_flag}"));
-    let wal_dir_flag = path_flag(input, "wal-dir");
-    let wal_dir =
-        |data_dir| wal_dir_flag.map_or_else(|| database::wal_dir(data_dir), Path::to_owned);
-    if let Some(data_dir) =
-        data_dir.filter(|dir| can_replay_wal(salvage, &database::snap_dir(dir), &wal_dir(dir)))
-    {
+    if let Some(dir) = data_dir.as_ref().filter(|dir| can_replay_wal(salvage, dir)) {
         let wal_dir = wal_dir_flag.map(|path| format!(" --wal-dir {}", shell::path(path)));
         lines.push(format!("  ln {file} {old} && mv {copy} {file}"));
         lines.push(format!(
             "  etcdutl verify {}{}",
-            shell::path(data_dir),
+            shell::path(&dir.path),
             wal_dir.unwrap_or_default()
         ));
         lines.push(
@@ -83,8 +79,8 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
 }
 
 fn other_repairs(input: &Input, db: &Path) -> String {
-    let Some(data_dir) = data_dir(db) else { return OTHER_COPY.to_owned() };
-    let dir_args = shell::dir_args(data_dir, path_flag(input, "wal-dir"));
+    let Some(dir) = DataDir::of_database(OsDisk, db, None) else { return OTHER_COPY.to_owned() };
+    let dir_args = shell::dir_args(&dir.path, path_flag(input, "wal-dir"));
     format!(
         "If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair STORE --data-dir {dir_args}`.\n\
          If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
@@ -94,11 +90,11 @@ fn other_repairs(input: &Input, db: &Path) -> String {
 
 /// The advice for a database with malformed pages.
 pub(super) fn reshape(db: &Path) -> String {
-    match data_dir(db) {
-        Some(data_dir) => format!(
+    match DataDir::of_database(OsDisk, db, None) {
+        Some(dir) => format!(
             "No row is lost. quorate reshapes these pages at its next start. Before etcd gets this directory, run:\n  \
              etcdutl defrag --data-dir {}",
-            shell::path(data_dir)
+            shell::path(&dir.path)
         ),
         None => format!(
             "No row is lost. This etcdutl reshapes these pages when it restores the file. For etcd's own etcdutl, make a copy, and \
@@ -111,7 +107,7 @@ pub(super) fn reshape(db: &Path) -> String {
 
 /// Whether the member's WAL can be replayed onto the salvaged file. The file must still have the
 /// membership and the consistent index, and the WAL must have all later entries.
-fn can_replay_wal(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
+fn can_replay_wal(salvage: &Salvage<'_>, dir: &DataDir<OsDisk>) -> bool {
     let required_buckets =
         [Bucket::Meta, Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved].map(Bucket::name);
     let is_in_optional_bucket = |loss: &Loss| {
@@ -121,7 +117,7 @@ fn can_replay_wal(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> boo
         return false;
     }
     // A WAL in a directory that was not named cannot be checked.
-    if !wal::exists(&OsDisk, wal_dir).unwrap_or(false) {
+    if !dir.has_wal().unwrap_or(false) {
         return true;
     }
     let metadata_db = || -> Result<ReadTx, bolt::Error> {
@@ -139,29 +135,7 @@ fn can_replay_wal(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> boo
         tx.commit()?;
         Ok(metadata_db.begin_read())
     };
-    let directory = Directory { disk: &OsDisk, snap_dir, wal_dir };
-    let prevents_start = |finding: &Finding| {
-        matches!(
-            finding,
-            Finding::Log(_)
-                | Finding::Foreign(_)
-                | Finding::AppliedBeyondLog { .. }
-                | Finding::DatabaseBehind { .. }
-        )
-    };
-    metadata_db().is_ok_and(|metadata_db| {
-        !check_directory(&directory, &metadata_db).iter().any(prevents_start)
-    })
-}
-
-/// The data directory that has this database.
-pub(super) fn data_dir(db: &Path) -> Option<&Path> {
-    let inner = database::db_path(Path::new(""));
-    if !db.ends_with(&inner) {
-        return None;
-    }
-    let outer = db.ancestors().nth(inner.iter().count())?;
-    Some(if outer.as_os_str().is_empty() { Path::new(".") } else { outer })
+    metadata_db().is_ok_and(|file| Survey::with_database(dir, Ok(Some(file))).verdict().is_ok())
 }
 
 /// A name that begins with `path` and `suffix`, and that no file has, not even a partial copy.

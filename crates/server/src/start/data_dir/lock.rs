@@ -4,11 +4,10 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use platform::{Disk, Open};
-use replica::data_dir::DataDir;
+use replica::survey::{Cause, Refusal};
 use tracing::{info, warn};
 
-use crate::LaunchError;
+use crate::start::failure::StartFailure;
 
 /// The time between two attempts to lock the database, and how long they may take before that is
 /// logged, as in etcd.
@@ -20,32 +19,22 @@ const LOCK_WARNING_THRESHOLD: Duration = Duration::from_secs(1);
 /// etcd replaces its database. If it lasts, two members have the same `--wal-dir`.
 const WAL_RETRIES_MAX: u32 = 40;
 
-/// Locks the WAL if no other process has locked it or the database. It changes no file.
-pub(crate) fn try_lock<D: Disk>(files: &DataDir<D>) -> Result<wal::Lock<D::File>, LaunchError> {
-    // The database comes first: an etcd that has it would exit if it found the WAL locked.
-    let _database = match bolt::open_locked(&files.disk, &files.database_path(), Open::ReadWrite) {
-        Err(err @ bolt::Error::Locked(_)) => return Err(backend::Error::Bolt(err).into()),
-        other => other,
-    };
-    Ok(wal::lock(&files.disk, &files.wal_dir)?)
-}
-
 /// Repeats `open` while another process has a lock, because that process may be about to exit. No
 /// lock is held in between, since a running etcd must get its database back.
 pub(crate) fn wait<T>(
     db_path: &Path,
-    mut open: impl FnMut() -> Result<T, LaunchError>,
-) -> Result<T, LaunchError> {
+    mut open: impl FnMut() -> Result<T, StartFailure>,
+) -> Result<T, StartFailure> {
     let started_at = Instant::now();
     let mut has_warned = false;
     let mut has_logged = false;
     let mut wal_retries = 0;
     loop {
         match open() {
-            Err(LaunchError::Backend(backend::Error::Bolt(bolt::Error::Locked(_)))) => {
+            Err(StartFailure::Refused(Refusal::InUse(Cause::Database(_)))) => {
                 wal_retries = 0;
             }
-            Err(LaunchError::Wal(wal::Error::Locked(_))) if wal_retries < WAL_RETRIES_MAX => {
+            Err(StartFailure::Refused(Refusal::InUse(_))) if wal_retries < WAL_RETRIES_MAX => {
                 wal_retries += 1;
             }
             other => return other,

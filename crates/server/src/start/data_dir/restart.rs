@@ -1,26 +1,27 @@
 //! Restarts a member from its existing data.
 
-use std::path::Path;
-
 use cluster::Correction;
 use platform::Disk;
 use replica::boot::{Loaded, Opened, Start, State};
 use tracing::{info, warn};
 
-use super::launch_error;
-use crate::LaunchError;
-use crate::start::version_check;
+use crate::ETCD_VERSION;
+use crate::start::failure::StartFailure;
 
 /// Builds a member's components from its WAL state.
 pub(super) fn resume<D: Disk>(
     opened: Opened<D>,
     state: State,
     start_mode: &Start,
-    db_path: &Path,
-) -> Result<Loaded<D>, LaunchError> {
-    // Checked again, because the database may just have been replaced by that of a snapshot.
-    version_check::check_database(&opened.backend.reader(), db_path)?;
-    version_check::check_cluster(&state.cluster)?;
+) -> Result<Loaded<D>, StartFailure> {
+    let downgrade = state.cluster.downgrade();
+    if downgrade.enabled {
+        info!(
+            "target-cluster-version" = downgrade.target_version.as_str(),
+            "current-server-version" = ETCD_VERSION,
+            "cluster is downgrading to target version"
+        );
+    }
     state.corrections.iter().for_each(log_correction);
     if state.has_v2_keys {
         warn!(
@@ -29,7 +30,7 @@ pub(super) fn resume<D: Disk>(
         );
     }
     let commit = state.hard_state.commit;
-    let loaded = opened.resume(state, start_mode).map_err(|err| launch_error(err, db_path))?;
+    let loaded = opened.resume(state, start_mode)?;
     if let Some(forced) = &loaded.forced {
         info!(
             "cluster-id" = format!("{:x}", loaded.cluster.id()),

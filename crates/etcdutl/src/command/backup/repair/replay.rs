@@ -13,7 +13,8 @@ use cluster::Cluster;
 use mvcc::Rev;
 use platform::OsDisk;
 use raft::Entry;
-use replica::boot::{SEARCHED_ENTRIES, apply_entries, has_last_write};
+use replica::boot::apply_entries;
+use replica::survey::{SEARCHED_ENTRIES, has_last_write};
 
 use super::Member;
 use crate::database::Database;
@@ -26,7 +27,7 @@ pub(super) fn catch_up(base_snapshot: Database, member: &Member) -> Result<Commi
     let read = |look_back| {
         wal::read_until_damage(
             &OsDisk,
-            &member.wal_dir,
+            &member.locked.dir.wal_dir,
             consistent_index.index.saturating_sub(look_back),
         )
     };

@@ -3,14 +3,16 @@
 
 use api::internal::{InternalRequestRef, OpRef};
 use api::membershippb::ClusterVersionSetRequest;
-use backend::{ConsistentIndex, Reader};
+use backend::Reader;
 use bolt::ReadTx;
 use cluster::Version;
 use platform::Disk;
 use prost::Message as _;
 use raft::{Entry, EntryType};
 
-use super::Directory;
+use super::applied_index;
+use super::wal_contents::WalContents;
+use crate::data_dir::DataDir;
 
 /// A version that shows that a newer release has run on the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +35,13 @@ impl NewerVersion {
     }
 
     /// Looks at a member's database, if that opens as `file`, and at what a start would add to it:
-    /// received databases and the WAL. Any of them may be corrupted or missing.
+    /// received databases and the WAL. Any of them may be corrupted or missing. `wal` saves reading
+    /// the WAL again.
     #[must_use]
     pub fn of_directory<D: Disk>(
-        directory: &Directory<'_, D>,
+        dir: &DataDir<D>,
         file: Option<&ReadTx>,
+        wal: Option<&WalContents>,
     ) -> Option<Self> {
         let mut applied = 0;
         if let Some(file) = file {
@@ -50,7 +54,7 @@ impl NewerVersion {
                 applied = applied_index(file);
             }
         }
-        Self::of_received(directory, applied).or_else(|| Self::of_wal(directory, applied))
+        Self::of_received(dir, applied).or_else(|| Self::of_wal(dir, wal, applied))
     }
 
     /// The version, wherever it was found.
@@ -60,12 +64,12 @@ impl NewerVersion {
         version
     }
 
-    fn of_received<D: Disk>(directory: &Directory<'_, D>, applied: u64) -> Option<Self> {
-        let Directory { disk, snap_dir, .. } = *directory;
-        let mut names = disk.list(snap_dir).ok()?;
+    fn of_received<D: Disk>(dir: &DataDir<D>, applied: u64) -> Option<Self> {
+        let snap_dir = dir.snap_dir();
+        let mut names = dir.disk.list(&snap_dir).ok()?;
         names.retain(|name| name.ends_with(".snap.db"));
         // The names are indexes of a fixed width.
-        let newest = bolt::open_read_only(disk, &snap_dir.join(names.iter().max()?)).ok()?;
+        let newest = bolt::open_read_only(&dir.disk, &snap_dir.join(names.iter().max()?)).ok()?;
         if applied_index(&newest) <= applied {
             return None;
         }
@@ -74,24 +78,26 @@ impl NewerVersion {
 
     /// Only the last version counts, because a downgrade leaves the higher one in the WAL. It need
     /// not be committed, since a leader proposes it only after all members have run that release.
-    fn of_wal<D: Disk>(directory: &Directory<'_, D>, applied: u64) -> Option<Self> {
+    fn of_wal<D: Disk>(dir: &DataDir<D>, wal: Option<&WalContents>, applied: u64) -> Option<Self> {
         let mut versions: Vec<(u64, Version)> = Vec::new();
-        // Other checks report a WAL that cannot be read to its end.
-        let _ = wal::visit_entries(directory.disk, directory.wal_dir, applied, |entry| {
+        let mut visit = |entry: &Entry| {
             while versions.last().is_some_and(|(index, _)| *index >= entry.index) {
                 versions.pop();
             }
             if entry.index > applied {
-                versions.extend(cluster_version(&entry).map(|version| (entry.index, version)));
+                versions.extend(cluster_version(entry).map(|version| (entry.index, version)));
             }
-        });
+        };
+        match wal.filter(|wal| wal.snapshot.index <= applied) {
+            Some(wal) => wal.replay().entries.iter().for_each(visit),
+            // Other checks report a WAL that cannot be read to its end.
+            None => {
+                drop(wal::visit_entries(&dir.disk, &dir.wal_dir, applied, |entry| visit(&entry)))
+            }
+        }
         let (_, version) = versions.pop()?;
         version.is_newer_release().then_some(Self::Cluster(version))
     }
-}
-
-fn applied_index(file: &ReadTx) -> u64 {
-    ConsistentIndex::of_file(file).map_or(0, |applied| applied.index)
 }
 
 /// The cluster version that an entry sets.

@@ -1,0 +1,125 @@
+//! Opens the database of an accepted data directory, and brings it up to the newest snapshot.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apply::Applier;
+use backend::{Backend, Committer};
+use bolt::ReadTx;
+use cluster::Cluster;
+use platform::Disk;
+use wal::Metadata;
+
+use super::error::Error;
+use super::prepare::Prepared;
+use super::replay::replay;
+use super::start::Options;
+use super::state::State;
+use super::storage::{Log, Storage};
+use crate::data_dir::DataDir;
+use crate::pairing::began_empty;
+use crate::survey::{Accepted, CatchUp, Continuation, Locked, Refusal, WalContents};
+
+/// A data directory whose database is open, and has reached the newest snapshot.
+#[derive(Debug)]
+pub struct Opened<D: Disk> {
+    /// The database.
+    pub backend: Backend,
+    /// The files.
+    pub storage: Storage<D>,
+    /// The IDs in the WAL, if there is one.
+    pub logged_ids: Option<Metadata>,
+    pub(super) began_empty: bool,
+    pub(super) max_learners: usize,
+}
+
+impl<D: Disk> Prepared<D> {
+    /// Opens or creates the database. Returns no state if the member has not run, or if its first
+    /// start has ended before its first entry was on disk. The other files are written through
+    /// `wal_disk`, so that the database's writes can be measured apart.
+    ///
+    /// # Errors
+    /// See [`Error`]. After [`Refusal::InUse`], startup may begin again.
+    pub fn open(self, wal_disk: D, options: &Options) -> Result<(Opened<D>, Option<State>), Error> {
+        let Locked { dir, database: mut file, wal: lock } = self.locked;
+        let Accepted { unused_database, continuation } = self.accepted;
+        if unused_database.is_some() {
+            let path = dir.database_path();
+            let removed = dir.disk.remove(&path);
+            removed.map_err(|source| Error::Folder { operation: "remove", path, source })?;
+            file = None;
+        }
+        let (backend, committer) = open_database(&dir, file, continuation.is_some(), options)?;
+        let mut opened = Opened {
+            backend,
+            storage: Storage {
+                dir: DataDir { disk: wal_disk, ..dir },
+                committer,
+                log: Log::Missing,
+                log_options: options.log,
+                orphans: Vec::new(),
+            },
+            logged_ids: None,
+            began_empty: false,
+            max_learners: options.max_learners,
+        };
+        let Some(Continuation { wal, database, catch_up }) = continuation else {
+            return Ok((opened, None));
+        };
+        let WalContents { snapshot, snapshots, mut reading } = wal;
+        let contents = reading.take_replay();
+        opened.logged_ids = Some(contents.metadata);
+        opened.began_empty = began_empty(&opened.storage.dir, &snapshots);
+        opened.storage.log = Log::Read { reading, lock };
+        if let Some(file) = database.filter(|_| !matches!(catch_up, CatchUp::NotNeeded)) {
+            check_records(file)?;
+            opened.storage.remove_orphans()?;
+            // The database must not get ahead of what the WAL has on disk.
+            opened.storage = opened.storage.open_log()?;
+        }
+        let Opened { backend, storage: Storage { dir, committer, .. }, .. } = &mut opened;
+        let newer = match catch_up {
+            CatchUp::NotNeeded => None,
+            CatchUp::Install(path) => Some(path),
+            CatchUp::Replay(entries) => {
+                Some(replay(dir, &committer.view(), &entries, &snapshot, options)?)
+            }
+        };
+        if let Some(path) = newer {
+            *backend = committer.install(&path, options.backend.clone())?;
+        }
+        let state = State::restore(backend, dir, &snapshot, contents)?;
+        Ok((opened, state))
+    }
+}
+
+/// Opens the database in the `file` that was judged, or else creates one.
+fn open_database<D: Disk>(
+    dir: &DataDir<D>,
+    file: Option<Arc<D::File>>,
+    had_wal: bool,
+    options: &Options,
+) -> Result<(Backend, Committer<D>), Refusal> {
+    let path = dir.database_path();
+    let (backend, committer) = match file {
+        Some(file) => {
+            Backend::in_locked_file(dir.disk.clone(), file, &path, options.backend.clone())
+        }
+        None => Backend::open(dir.disk.clone(), &path, options.backend.clone()),
+    }?;
+    committer.check_in_place()?;
+    // Another process may have run in a directory that had nothing to lock.
+    if !had_wal && dir.has_wal()? {
+        return Err(bolt::Error::Locked(path).into());
+    }
+    Ok((backend, committer))
+}
+
+/// Loads the state of a database in memory, so that corruption is found before a file changes.
+fn check_records(file: ReadTx) -> Result<(), Refusal> {
+    let backend = Backend::of_file(file, backend::Options::default())?;
+    let cluster = Cluster::restore(&backend)?;
+    let conf_state = cluster.conf_state();
+    Applier::restore(backend, apply::Options::default(), cluster, conf_state, 0, Duration::ZERO)?;
+    Ok(())
+}
