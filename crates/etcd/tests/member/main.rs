@@ -56,4 +56,5 @@ mod support;
 mod tls_ports;
 mod tls_rotation;
 mod traces;
+mod verdicts;
 mod watches;

@@ -41,8 +41,8 @@ fn a_wal_elsewhere_is_checked_only_if_it_is_named() {
     assert!(!test_dir.succeeds("verify backup.db").contains("The log"));
     assert!(test_dir.succeeds(&format!("verify {DB}")).contains("The log was not checked"));
     fs::rename(test_dir.0.join("data/member/wal"), test_dir.0.join("log")).expect("rename");
-    let text = test_dir.succeeds("verify data");
-    assert!(text.contains("The log was not checked") && text.contains("--wal-dir"), "{text}");
+    let text = test_dir.fails_with("verify data", "No member starts on this directory: no log in");
+    assert!(text.contains("--wal-dir"), "{text}");
     assert!(!test_dir.succeeds("verify data --wal-dir log").contains("The log"));
     test_dir.fails_with("verify data --wal-dir nowhere", "nowhere has no log");
 
