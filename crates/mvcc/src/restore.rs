@@ -23,6 +23,7 @@ use crate::{Error, Rev};
 
 /// The size of a batch: small enough for the CPU's cache.
 const BATCH_BYTES: usize = 1 << 20;
+const OUT_OF_ORDER: Error = Error::Corrupted { bucket: "key", what: "the revisions do not ascend" };
 
 /// The content of bucket `key`.
 pub(crate) struct Restored {
@@ -48,7 +49,7 @@ pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
     })?;
     runs.push(batch.take_sorted());
     drop(batch);
-    let (index, leases) = build(runs);
+    let (index, leases) = build(runs)?;
     if index.is_large() {
         platform::trim_heap();
     }
@@ -61,8 +62,17 @@ fn scan(
     mut visit: impl FnMut(&[u8], IndexEntry),
 ) -> Result<Option<Box<Leaves>>, Error> {
     let mut result = Ok(());
+    let mut previous = Rev::first_of(1);
     let leaves = backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |key, value| {
-        result = decode_record(key, value).map(|(key, entry)| visit(key, entry));
+        result = decode_record(key, value).and_then(|(key, entry)| {
+            // Without checksums, the pages may have their records in any order.
+            if entry.change.rev() < previous {
+                return Err(OUT_OF_ORDER);
+            }
+            previous = entry.change.rev();
+            visit(key, entry);
+            Ok(())
+        });
         if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     result.map(|()| leaves)
@@ -81,7 +91,7 @@ fn decode_record<'a>(key: &[u8], value: &'a [u8]) -> Result<(&'a [u8], IndexEntr
 }
 
 /// Builds the index, and the list of keys with a lease.
-fn build(runs: Vec<SortedRun>) -> (Index, Vec<(Bytes, i64)>) {
+fn build(runs: Vec<SortedRun>) -> Result<(Index, Vec<(Bytes, i64)>), Error> {
     let mut index = Builder::default();
     let mut leases = Vec::new();
     let mut entries = KWayMerge::new(runs);
@@ -91,13 +101,23 @@ fn build(runs: Vec<SortedRun>) -> (Index, Vec<(Bytes, i64)>) {
         // The first record of a key tells how many puts came before it, and the last one has the
         // current lease.
         let mut lease = 0;
-        let key_entries = entries.take_key().inspect(|entry| lease = entry.lease);
+        let mut previous = None;
+        let mut has_repeated_revision = false;
+        let key_entries = entries.take_key().take_while(|entry| {
+            lease = entry.lease;
+            has_repeated_revision =
+                previous.replace(entry.change.rev()) == Some(entry.change.rev());
+            !has_repeated_revision
+        });
         index.push(&key, |history| {
             history.refill(Some(first.origin), key_entries.map(|entry| entry.change))
         });
+        if has_repeated_revision {
+            return Err(OUT_OF_ORDER);
+        }
         if lease != 0 {
             leases.push((Bytes::copy_from_slice(&key), lease));
         }
     }
-    (index.finish(), leases)
+    Ok((index.finish(), leases))
 }

@@ -89,7 +89,8 @@ fn check(name: &str, is_accepted: bool, cases: &[(Change, &str)]) {
         fs::write(data.join("member/snap/db.tmp.1"), "an orphan").expect("a file");
         let before = contents(&data);
         let verified = output_of(Command::new(program("etcdutl")).arg("verify").arg(&data));
-        let text = String::from_utf8_lossy(&[verified.stdout, verified.stderr].concat()).into_owned();
+        let text =
+            String::from_utf8_lossy(&[verified.stdout, verified.stderr].concat()).into_owned();
         assert!(text.contains(expected), "case {number}: {text}");
         assert_eq!(verified.code == 0, is_accepted, "case {number}: {text}");
         match launch(&data).run() {
@@ -154,7 +155,10 @@ fn both_refuse_files_that_do_not_belong_together() {
             (|data, _| fs::write(data.join(DB), "").expect("emptied"), "only applied entry 0"),
             (|data, earlier| copy(&earlier.join(WAL), &data.join(WAL)), "but the log ends at"),
             (|data, _| restore_database(data), "the writes of the former cluster"),
-            (|data, _| change_record(data, b"meta", b"storageVersion", b"3.8.0"), "a newer release"),
+            (
+                |data, _| change_record(data, b"meta", b"storageVersion", b"3.8.0"),
+                "a newer release",
+            ),
             (|data, _| change_record(data, b"meta", b"storageVersion", b"3.4.0"), "not supported"),
         ],
     );

@@ -440,6 +440,7 @@ fn a_member_whose_removal_is_applied_is_not_forced() {
 #[test]
 fn a_standby_that_waits_for_the_data_of_a_failover_is_not_forced() {
     let mut fixture = Fixture::new(&[], 0);
+    fixture.backend.set_consistent_index(0, 0);
     fixture.entries(&[], 0);
     let disk = fixture.stop();
     boot::prepare(&files(&disk), &Start::Forced).expect("etcd would serve");

@@ -15,9 +15,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message as _;
 use raft::{ConfState, Entry};
-use replica::boot::{self, Start};
+use replica::boot::Start;
 use replica::data_dir::{DataDir, StateFile};
 use replica::index_cache::{Error, IndexCache};
+
+use crate::startup::database;
 
 const NOW: Duration = Duration::ZERO;
 const MODIFIED: u64 = 5;
@@ -27,12 +29,6 @@ fn cluster(local_id: u64, cluster_id: u64) -> Cluster {
     let mut cluster = Cluster::from_members(cluster_id, []);
     cluster.set_ids(local_id, cluster_id);
     cluster
-}
-
-fn open(files: &DataDir<MemDisk>) -> (Backend, Committer<MemDisk>) {
-    boot::prepare(files, &Start::Ordinary).expect("directories");
-    let options = backend::Options { map_bytes: 1 << 20, alloc_bytes: 0, ..Default::default() };
-    Backend::open(files.disk.clone(), &files.database_path(), options).expect("a database")
 }
 
 struct Member {
@@ -47,7 +43,7 @@ impl Member {
     fn new() -> Self {
         let disk = MemDisk::new();
         let files = DataDir::new(disk, "/data".as_ref(), Some("/wal".as_ref()));
-        let (mut backend, mut committer) = open(&files);
+        let (mut backend, mut committer) = database(&files.disk);
         committer.add_checksums(&mut backend, |_| ()).expect("checksums");
         let mut member = Self::restore(files, backend, committer, None);
         for id in LEASES {
@@ -89,7 +85,7 @@ impl Member {
         self.save().expect("saved");
         let files = self.files.clone();
         drop(self);
-        let (backend, committer) = open(&files);
+        let (backend, committer) = database(&files.disk);
         let view = committer.view();
         let cache = IndexCache::load(&files, &Start::Ordinary, &cluster(1, 9), &view, MODIFIED);
         let cache = cache.expect("a valid cache");
@@ -295,6 +291,7 @@ fn a_file_that_is_truncated_extended_or_has_a_flipped_bit_is_rejected() {
     }
     member.put_back(&bytes);
     member.load().expect("a valid cache");
+    member.files.disk.remove(&member.files.state_path(StateFile::IndexCache)).expect("removed");
     assert!(matches!(member.load(), Err(Error::Missing)));
 }
 
@@ -368,7 +365,7 @@ fn no_file_is_saved_in_doubt() {
     assert_skipped(&member, "corruption");
 
     let files = Member::with_keys().files;
-    let (mut backend, committer) = open(&files);
+    let (mut backend, committer) = database(&files.disk);
     backend.delete(Bucket::Lease, &LEASES[0].to_be_bytes());
     let mut member = Member::restore(files, backend, committer, None);
     member.settle();

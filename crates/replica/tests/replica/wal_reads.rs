@@ -47,7 +47,9 @@ fn member(snapshots: &[u64]) -> MemDisk {
     let disk = MemDisk::new();
     let (mut backend, mut committer) = database(&disk);
     let member = Member { id: 1, peer_urls: vec!["http://m1:1".into()], ..Member::default() };
-    Cluster::from_members(9, [member]).replace_members(&mut backend).expect("stored");
+    let mut cluster = Cluster::from_members(9, [member]);
+    cluster.replace_members(&mut backend).expect("stored");
+    cluster.set_version(Version::STORAGE_MAX, &mut backend);
     cluster::save_storage_version(Some(Version::STORAGE_MAX), &mut backend);
     backend.set_consistent_index(LAST, TERM);
     committer.commit(backend.freeze().expect("a batch")).expect("committed");
