@@ -61,8 +61,9 @@ pub(crate) fn encode_alarm(member_id: u64, alarm: i32) -> Vec<u8> {
     AlarmMember { member_id, alarm }.encode_to_vec()
 }
 
-/// Decodes the member and the type of an alarm. `None` if [`encode_alarm`] gives other bytes, which etcd
-/// has never written and which [`Alarms::deactivate`](crate::Alarms::deactivate) could not delete.
+/// Decodes the member and the type of an alarm. `None` if [`encode_alarm`] gives other bytes, which
+/// etcd has never written and which [`Alarms::deactivate`](crate::Alarms::deactivate) could not
+/// delete.
 pub(crate) fn decode_alarm(key: &[u8]) -> Option<AlarmMember> {
     let decoded = AlarmMember::decode(key).ok()?;
     if encode_alarm(decoded.member_id, decoded.alarm) == key { Some(decoded) } else { None }

@@ -197,8 +197,8 @@ impl History {
         }
     }
 
-    /// Sets [`Replica::term_start`](replica::Replica::term_start). The bootstrap term has no leader,
-    /// and another kind of checksum.
+    /// Sets [`Replica::term_start`](replica::Replica::term_start). The bootstrap term has no
+    /// leader, and another kind of checksum.
     pub fn set_term_start(&mut self, term_start: TermStart) {
         self.term_start =
             if term_start.term > BOOTSTRAP_TERM { term_start } else { TermStart::default() };

@@ -25,8 +25,8 @@
 //! [`History::admits`].
 //!
 //! [`Precheck`] and [`StartupRecovery`] (startup recovery) decide before the member starts, and
-//! [`Monitor`] while it runs. They record each stage in a journal ([`HealFiles`]) before they act on
-//! it, so each step can be retried after a crash.
+//! [`Monitor`] while it runs. They record each stage in a journal ([`HealFiles`]) before they act
+//! on it, so each step can be retried after a crash.
 //!
 //! | term | meaning |
 //! |---|---|

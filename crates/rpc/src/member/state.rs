@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
 use cluster::Cluster;
-use heal;
 use parking_lot::RwLock;
 use standby::RequestFilter;
 use tokio::sync::{Notify, watch};

@@ -11,7 +11,7 @@ use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use cluster::hex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use heal::{self, Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions};
+use heal::{Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions};
 use platform::{Clock, OsClock, OsDisk, Throttle};
 use replica::Event;
 use replica::boot::Start;
@@ -173,7 +173,7 @@ impl MonitorThread {
         };
         let peers = local_cluster.members().filter(|member| member.id != local_cluster.local_id());
         let urls = peers.flat_map(|member| &member.peer_urls);
-        let mut responses: FuturesUnordered<_> = urls.map(&is_replaced).collect();
+        let mut responses: FuturesUnordered<_> = urls.map(is_replaced).collect();
         while let Some(is_replaced) = responses.next().await {
             if is_replaced {
                 let reason = "the data directory is from before this member's last replacement";

@@ -92,8 +92,8 @@ impl Components {
         Ok(())
     }
 
-    /// Starts the stages behind the client I/O threads, from the last to the first. Also returns the
-    /// queue of the thread `watch`.
+    /// Starts the stages behind the client I/O threads, from the last to the first. Also returns
+    /// the queue of the thread `watch`.
     fn start_stages(
         self,
         shared: &Shared<'_>,

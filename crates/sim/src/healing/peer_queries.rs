@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use cluster::{Cluster, Member};
-use heal::{self, Answer, HashCheck, PeerHash, PeerReport, PeerResponses};
+use heal::{Answer, HashCheck, PeerHash, PeerReport, PeerResponses};
 use replica::Event;
 
 use super::{HealingTask, url};

@@ -5,7 +5,7 @@ use std::io;
 
 use backend::PageRepairer;
 use bytes::Bytes;
-use heal::{self, HealFiles, History, Step};
+use heal::{HealFiles, History, Step};
 use platform::File;
 
 use super::peer_queries::QueryRound;
