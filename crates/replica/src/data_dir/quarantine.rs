@@ -93,7 +93,7 @@ impl<D: Disk> DataDir<D> {
     }
 
     fn wal_data_dir(&self, quarantine_name: &str) -> Quarantined {
-        let is_inside = self.wal_dir.starts_with(&self.member_dir());
+        let is_inside = self.wal_dir.starts_with(self.member_dir());
         let quarantine_dir = if is_inside {
             self.member_dir().join(quarantine_name).join("wal")
         } else {

@@ -15,7 +15,7 @@ use crate::{Config, LaunchError, VERSION};
 pub(crate) enum StartFailure {
     /// No member starts on the data directory.
     Refused(Refusal),
-    Other(LaunchError),
+    Other(Box<LaunchError>),
 }
 
 impl StartFailure {
@@ -23,7 +23,7 @@ impl StartFailure {
     pub(crate) fn report(self, config: &Config) -> LaunchError {
         let refusal = match self {
             Self::Refused(refusal) => refusal,
-            Self::Other(error) => return error,
+            Self::Other(error) => return *error,
         };
         let dir = config.files();
         let db = dir.database_path();
@@ -81,7 +81,7 @@ fn invalid_downgrade(version: Version) -> LaunchError {
 
 impl From<LaunchError> for StartFailure {
     fn from(error: LaunchError) -> Self {
-        Self::Other(error)
+        Self::Other(Box::new(error))
     }
 }
 
@@ -107,7 +107,7 @@ impl From<boot::Error> for StartFailure {
                 "adjusted commit index is ahead of the last WAL entry"
             );
         }
-        Self::Other(match err {
+        Self::from(match err {
             E::Refused(refusal) => return Self::Refused(refusal),
             E::Folder { operation, path, source } => {
                 LaunchError::data_dir(operation, &path, source)
