@@ -95,11 +95,11 @@ impl Member {
 
     /// Waits until the member has the value.
     fn expect(&self, key: &str, value: &str) {
-        eventually(key, || self.has(key, value).then_some(()));
+        eventually(key, || self.has(key, value));
     }
 
     fn wait_log(&mut self, text: &str) {
-        eventually(text, || self.process.log().contains(text).then_some(()));
+        eventually(text, || self.process.log().contains(text));
     }
 
     /// Waits until the member has exited because it was removed.
@@ -120,7 +120,7 @@ fn propose(member: &Member, [method, target, body]: [&str; 3], is_done: impl Fn(
             assert_eq!(member.send_request(method, target, body), (204, String::new()));
         }
         checks += 1;
-        is_done().then_some(())
+        is_done()
     });
 }
 

@@ -23,6 +23,9 @@ pub mod fuzz;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 pub mod injection;
+#[cfg(feature = "kv")]
+pub mod kv;
+mod listener;
 pub mod process;
 mod program;
 mod request;
@@ -36,6 +39,7 @@ pub use address::{Host, Port};
 pub use allocator::{Allocated, CountingAllocator};
 pub use cluster::{Cluster, Member, Node, Peer, Place, Site, initial_cluster};
 pub use files::{Scratch, copy_dir};
+pub use listener::listen;
 pub use process::{End, KillOnDrop, Process};
 pub use program::program;
 pub use request::{exchange, http, http_with};

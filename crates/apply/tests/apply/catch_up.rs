@@ -5,17 +5,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
-use api::wire::Encode as _;
+use api::internal::OpRef;
 use apply::{Applier, ApplyQueue, Input, Options, Output, Settings};
 use backend::{Backend, Batch, Committer};
 use bytes::Bytes;
-use cluster::Cluster;
 use platform::MemDisk;
 use prost::Message as _;
-use raft::{ConfState, Entry, Snapshot, SnapshotMetadata};
+use raft::Entry;
+use testkit::kv;
 
-use crate::member::LOCAL;
+use crate::member::{LOCAL, encode, install, restore};
 
 const ITERATION: Duration = Duration::from_millis(1);
 const SLOW_COMMIT: Duration = Duration::from_millis(200);
@@ -39,7 +38,7 @@ impl Workload {
             (0..self.puts).map(|put_number| put(put_number % KEYS, self.value_bytes)).collect();
         let revision = i64::try_from(1 + (number + 1) * self.puts).expect("small");
         let compaction = pb::CompactionRequest { revision, physical: false };
-        requests.push(request(OpRef::Compaction(&compaction.encode_to_vec())));
+        requests.push(encode(1, OpRef::Compaction(&compaction.encode_to_vec())));
         requests
     }
 
@@ -62,14 +61,9 @@ impl Workload {
     }
 }
 
-fn request(op: OpRef<'_>) -> Bytes {
-    InternalRequestRef { id: 1, op: Some(op), ..Default::default() }.encode_to_vec().into()
-}
-
 fn put(key: usize, value_bytes: usize) -> Bytes {
-    let value = vec![0; value_bytes].into();
-    let put = pb::PutRequest { key: key.to_string().into(), value, ..Default::default() };
-    request(OpRef::Put(&put.encode_to_vec()))
+    let put = kv::put(key.to_string(), vec![0; value_bytes]);
+    encode(1, OpRef::Put(&put.encode_to_vec()))
 }
 
 fn empty_backend() -> (Backend, Committer<MemDisk>) {
@@ -102,11 +96,8 @@ impl Follower {
             publish_timeout: Duration::from_secs(3600),
             ..Options::default()
         };
-        let voters = ConfState::from_voters(vec![1, 2, 3]);
         let now = Duration::ZERO;
-        let cluster = Cluster::from_members(1, []);
-        let (mut applier, _) =
-            Applier::restore(backend, options, cluster, voters, 0, now).expect("a state");
+        let (mut applier, _) = restore(backend, options, &[1, 2, 3]);
         let mut out = Output::default();
         applier.handle(Input::LeaderChanged { term: 1, leader: 2 }, now, &mut out);
         applier.tick(now, &mut out);
@@ -267,9 +258,7 @@ fn the_entries_after_a_snapshot_stay_below_the_quota() {
     let mut member = Follower::new(Some(quota));
     member.finish();
     member.last_index = 9;
-    let conf_state = ConfState::from_voters(vec![1, 2, 3]);
-    let metadata = SnapshotMetadata { conf_state, index: 9, term: 1 };
-    member.handle(Input::Install(Snapshot { metadata, ..Snapshot::default() }));
+    member.handle(install(&[1, 2, 3], 9, 1));
     member.receive(LARGE.repeat(6));
     let (mut backend, committer) = empty_backend();
     backend.set_consistent_index(9, 1);

@@ -1,15 +1,13 @@
 //! What this member proposes in a cluster of an old version has the same effect under the rules of
 //! older releases of etcd.
 
-use std::time::Duration;
-
 use api::Error;
 use api::authpb::Permission;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::membershippb::ClusterVersionSetRequest;
 use apply::compatibility::{Draft, is_due_for_txn, is_due_under_alarm};
-use apply::{Answer, Command, Input, Outcome, Output};
+use apply::{Answer, Command, Input, Outcome};
 use auth::Identity;
 use cluster::{Alarms, Version};
 use pb::AlarmType;
@@ -261,9 +259,8 @@ fn fields_that_etcd_has_passed_on_without_knowing_them_are_skipped() {
 fn a_leader_ends_no_lease_under_corrupt() {
     for (alarm, expected) in [(AlarmType::Nospace, 1), (AlarmType::Corrupt, 0)] {
         let mut member = Member::of_old_cluster(false, Some(alarm));
-        let mut out = Output::default();
         let due = apply::LeasesDue { expired: vec![7], ..Default::default() };
-        member.applier.handle(Input::LeasesDue(due), Duration::ZERO, &mut out);
+        let out = member.handle(Input::LeasesDue(due));
         assert_eq!(out.lease_requests[0].revocations.len(), expected, "{alarm:?}");
     }
 }

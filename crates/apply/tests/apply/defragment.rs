@@ -4,16 +4,14 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
-use api::wire::Encode;
+use api::internal::OpRef;
 use apply::{Answer, Applier, Command, Input, Options, Output, Settings};
 use backend::{Batch, Bucket, Committer};
-use bytes::Bytes;
 use platform::MemDisk;
 use prost::Message;
-use raft::Entry;
+use testkit::kv;
 
-use crate::member::empty;
+use crate::member::{empty, encode, next_entry};
 
 /// An applier with a commit thread that works only when told to.
 struct Driver {
@@ -24,7 +22,6 @@ struct Driver {
     answers: Vec<u64>,
     /// The number of records in bucket `key` after each defragmentation.
     record_counts: Vec<usize>,
-    index: u64,
     now: Duration,
 }
 
@@ -48,7 +45,6 @@ impl Driver {
             work: Vec::new(),
             answers: Vec::new(),
             record_counts: Vec::new(),
-            index: 0,
             now: Duration::ZERO,
         };
         member.settle();
@@ -111,22 +107,14 @@ impl Driver {
     }
 
     fn apply(&mut self, op: OpRef<'_>) {
-        self.index += 1;
-        let request = InternalRequestRef { id: self.index, op: Some(op), ..Default::default() };
-        let data = Bytes::from(request.encode_to_vec());
-        let entry = Entry { term: 1, index: self.index, data, ..Entry::default() };
-        self.handle(Input::Entries(vec![entry]));
+        let data = encode(self.applier.applied_index() + 1, op);
+        self.handle(next_entry(&self.applier, data));
     }
 
     /// Writes the same key several times.
     fn put(&mut self, times: usize) {
         for _ in 0..times {
-            let put = pb::PutRequest {
-                key: Bytes::from_static(b"k"),
-                value: Bytes::from_static(b"v"),
-                ..Default::default()
-            };
-            self.apply(OpRef::Put(&put.encode_to_vec()));
+            self.apply(OpRef::Put(&kv::put("k", "v").encode_to_vec()));
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
+use api::internal::OpRef;
 use apply::{Answer, Applier, Command, Input, Options, Outcome, Output, SideEffect};
 use backend::{Batch, Bucket, Committer};
 use bytes::Bytes;
@@ -18,9 +18,9 @@ use mvcc::{Event, EventBatch, RangeArgs, SortOrder, SortTarget};
 use pb::request_op::Request;
 use platform::MemDisk;
 use prost::Message;
-use raft::{Entry, EntryType};
+use testkit::kv;
 
-use crate::member::{LOCAL, empty};
+use crate::member::{LOCAL, empty, encode, next_entry};
 
 const KEYS: usize = 24;
 const LEASES: i64 = 3;
@@ -58,12 +58,9 @@ impl Driver {
     }
 
     fn apply(&mut self, number: u32, message: &[u8]) {
-        let index = self.applier.applied_index() + 1;
-        let op = OpRef::new(number, message);
-        let request = InternalRequestRef { id: LOCAL | index, op, ..Default::default() };
-        let data = api::wire::Encode::encode_to_vec(&request).into();
-        let entry = Entry { term: 1, index, data, entry_type: EntryType::Normal };
-        self.handle(Input::Entries(vec![entry]));
+        let id = LOCAL | (self.applier.applied_index() + 1);
+        let op = OpRef::new(number, message).expect("a request");
+        self.handle(next_entry(&self.applier, encode(id, op)));
     }
 
     fn tick(&mut self) {
@@ -122,16 +119,9 @@ impl Driver {
         let start_revision = self.applier.reader().compact_revision().max(1) + 1;
         let create = watch::Create {
             stream: 1,
-            watch_id: 0,
-            key: Bytes::new(),
-            range_end: Bytes::from_static(b"\0"),
+            range_end: "\0".into(),
             start_revision,
-            progress_notify: false,
-            no_put: false,
-            no_delete: false,
-            prev_kv: false,
-            fragment: false,
-            user: None,
+            ..Default::default()
         };
         self.hub.skip_to_store();
         self.hub.command(watch::Command::Create(create), &mut self.responses);
@@ -211,12 +201,7 @@ fn random_txn(rng: &mut Rng) -> pb::TxnRequest {
             _ => {
                 let (key, range_end) = random_range(rng);
                 let limit = rng.i64(0..3);
-                Request::RequestRange(pb::RangeRequest {
-                    key,
-                    range_end,
-                    limit,
-                    ..Default::default()
-                })
+                Request::RequestRange(pb::RangeRequest { limit, ..kv::range(key, range_end) })
             }
         });
         ops.map(|op| pb::RequestOp { request: Some(op) }).collect()
@@ -368,14 +353,10 @@ fn put(member: &mut Driver, key: Bytes, lease: i64) {
 /// The three requests that delete all keys of [`filled`] in steps.
 fn large_requests() -> [(u32, Vec<u8>); 3] {
     let delete = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: true };
-    let success =
-        vec![pb::RequestOp { request: Some(Request::RequestDeleteRange(delete.clone())) }];
+    let txn = kv::txn([Request::RequestDeleteRange(delete.clone())]);
     [
         (OpRef::DeleteRange(&[]).number(), delete.encode_to_vec()),
-        (
-            OpRef::Txn(&[]).number(),
-            pb::TxnRequest { success, ..Default::default() }.encode_to_vec(),
-        ),
+        (OpRef::Txn(&[]).number(), txn.encode_to_vec()),
         (OpRef::LeaseRevoke(&[]).number(), pb::LeaseRevokeRequest { id: 1 }.encode_to_vec()),
     ]
 }

@@ -7,21 +7,19 @@ use std::time::Duration;
 
 use api::authpb::{Permission, Role, User, UserAddOptions};
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
+use api::etcdserverpb::request_op::Request::RequestPut;
+use api::internal::OpRef;
 use api::membershippb;
-use api::wire::Encode;
 use apply::{Applier, Input, Output};
-use backend::{Backend, Bucket, Committer, ConsistentIndex};
+use backend::{Bucket, Committer, ConsistentIndex};
 use bolt::raw::{PageKind, RawFile};
 use bytes::Bytes;
 use platform::{Disk, File, MemDisk, Open};
 use prost::Message;
-use raft::{ConfState, EntryType, Snapshot, SnapshotMetadata};
+use raft::{ConfChangeType, EntryType};
+use testkit::kv;
 
-use crate::member::{LOCAL, Member};
-
-/// The high bits of the request IDs of another member.
-const OTHER: u64 = 2 << 48;
+use crate::member::{LOCAL, Member, OTHER, encode, install, open_backend};
 
 /// The result of an entry.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -36,9 +34,7 @@ enum Outcome {
 
 impl Member {
     fn apply(&mut self, op: OpRef<'_>) -> Outcome {
-        let id = LOCAL | self.index;
-        let request = InternalRequestRef { id, op: Some(op), ..Default::default() };
-        let out = self.entry(EntryType::Normal, request.encode_to_vec());
+        let out = self.propose(op);
         if !out.skipped.is_empty() {
             return Outcome::Skipped;
         }
@@ -84,15 +80,12 @@ fn table() -> Vec<(u32, Vec<u8>, Outcome)> {
     };
     let attributes =
         membershippb::ClusterMemberAttrSetRequest { member_id: 9, ..Default::default() };
+    let version = |ver| membershippb::ClusterVersionSetRequest { ver: name(ver) };
     let downgrade = membershippb::DowngradeInfoSetRequest { enabled: true, ver: name("3.6.0") };
     vec![
         (3, pb::RangeRequest::default().encode_to_vec(), Ignored),
         (4, put.encode_to_vec(), Applied),
-        (
-            5,
-            pb::DeleteRangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec(),
-            Applied,
-        ),
+        (5, kv::delete("k", "").encode_to_vec(), Applied),
         (6, pb::TxnRequest::default().encode_to_vec(), Applied),
         (7, pb::CompactionRequest { revision: 2, physical: false }.encode_to_vec(), Applied),
         (8, pb::LeaseGrantRequest { id: 5, ttl: 10 }.encode_to_vec(), Applied),
@@ -117,16 +110,8 @@ fn table() -> Vec<(u32, Vec<u8>, Outcome)> {
         (1204, forbid.encode_to_vec(), Applied),
         (1201, pb::AuthRoleDeleteRequest { role: name("r") }.encode_to_vec(), Applied),
         (1101, pb::AuthUserDeleteRequest { name: name("u") }.encode_to_vec(), Applied),
-        (
-            1300,
-            membershippb::ClusterVersionSetRequest { ver: name("3.7.0") }.encode_to_vec(),
-            Applied,
-        ),
-        (
-            1300,
-            membershippb::ClusterVersionSetRequest { ver: name("new") }.encode_to_vec(),
-            Outcome::Skipped,
-        ),
+        (1300, version("3.7.0").encode_to_vec(), Applied),
+        (1300, version("new").encode_to_vec(), Outcome::Skipped),
         (1301, attributes.encode_to_vec(), Applied),
         (1302, downgrade.encode_to_vec(), Applied),
         (9900, pb::DowngradeVersionTestRequest { ver: name("3.6") }.encode_to_vec(), Applied),
@@ -157,15 +142,7 @@ fn every_kind_of_request_has_the_expected_outcome() {
 fn a_learner_beyond_the_members_own_limit_is_reported() {
     let mut member = Member::new();
     for (id, rejected) in [(2, vec![]), (2, vec![]), (3, vec![3])] {
-        let peer_urls = vec![format!("http://m{id}:2380")];
-        let learner = cluster::Member { id, peer_urls, is_learner: true, ..Default::default() };
-        let change = raft::ConfChange {
-            change_type: raft::ConfChangeType::AddLearnerNode,
-            node_id: id,
-            context: learner.to_json().into(),
-            id: OTHER,
-        };
-        let out = member.entry(EntryType::ConfChange, change.encode_to_vec());
+        let out = member.change(ConfChangeType::AddLearnerNode, id, "");
         assert_eq!(out.refused_learners, rejected);
     }
 }
@@ -217,9 +194,7 @@ fn random_requests_cause_no_crash_or_divergence() {
             }
             let id = LOCAL | rng.u64(..1 << 40);
             for (member, id) in members.iter_mut().zip([id, id ^ LOCAL ^ OTHER]) {
-                let op = Some(op(*number, &message));
-                let request = InternalRequestRef { id, op, ..Default::default() };
-                member.entry(EntryType::Normal, request.encode_to_vec());
+                member.entry(EntryType::Normal, encode(id, op(*number, &message)));
             }
         }
         let [one, other] = members.map(Member::restart);
@@ -233,9 +208,7 @@ fn random_requests_cause_no_crash_or_divergence() {
 
 /// `count` nested transactions, the innermost with a put.
 fn nested(count: usize) -> Vec<u8> {
-    let put = pb::PutRequest { key: "deep".into(), ..Default::default() };
-    let put = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
-    let innermost = pb::TxnRequest { success: vec![put], ..Default::default() };
+    let innermost = kv::txn([RequestPut(kv::put("deep", ""))]);
     testkit::txn::nest_txn(innermost.encode_to_vec(), count)
 }
 
@@ -246,10 +219,7 @@ fn a_transaction_may_have_any_depth() {
     for id in [LOCAL, OTHER] {
         for count in [1, 200, 300, 5_000, 10_000] {
             let mut member = Member::new();
-            let message = nested(count);
-            let request =
-                InternalRequestRef { id, op: Some(OpRef::Txn(&message)), ..Default::default() };
-            let out = member.entry(EntryType::Normal, request.encode_to_vec());
+            let out = member.entry(EntryType::Normal, encode(id, OpRef::Txn(&nested(count))));
             assert_eq!(out.events.len(), 1, "{count}");
             assert_eq!(out.replies.len(), usize::from(id == LOCAL));
         }
@@ -334,20 +304,16 @@ fn the_remaining_ttl_of_a_lease_survives_a_restart() {
 #[test]
 fn a_snapshot_of_an_old_leader_is_installed() {
     let disk = MemDisk::new();
-    let open = || Backend::open(disk.clone(), Path::new("db"), backend::Options::default());
-    let (mut backend, mut committer) = open().expect("a file");
+
+    let (mut backend, mut committer) = open_backend(disk.clone());
     let index = Bytes::copy_from_slice(&9_u64.to_be_bytes());
     backend.put(Bucket::Meta, backend::CONSISTENT_INDEX_KEY, index);
     committer.commit(backend.freeze().expect("a batch")).expect("a disk in memory");
     drop((backend, committer));
     let mut member = Member::new();
-    let metadata =
-        SnapshotMetadata { conf_state: ConfState::from_voters(vec![1]), index: 9, term: 3 };
-    let snapshot = Snapshot { metadata, ..Snapshot::default() };
-    let mut out = Output::default();
-    member.applier.handle(Input::Install(snapshot), Duration::ZERO, &mut out);
-    let (backend, _committer) = open().expect("a file");
-    member.applier.handle(Input::Installed(backend), Duration::ZERO, &mut out);
+    member.handle(install(&[1], 9, 3));
+    let (backend, _committer) = open_backend(disk.clone());
+    member.handle(Input::Installed(backend));
     member.index = 9;
     assert_eq!(member.applier.applied_index(), 9);
     assert_eq!(member.applier.backend().consistent_index(), ConsistentIndex { index: 9, term: 3 });
@@ -400,12 +366,8 @@ fn a_view_waits_until_the_pages_are_reshaped() {
     let mut out = Output::default();
     applier.handle(view(), Duration::ZERO, &mut out);
     let done = old.commit(out.commit.take().expect("a batch")).expect("a disk in memory");
-    let conf_state = ConfState::from_voters(vec![1]);
-    let metadata = SnapshotMetadata { conf_state, index: 9, term: 1 };
-    let install = Input::Install(Snapshot { metadata, ..Snapshot::default() });
-    let received =
-        Backend::open(database_with_single_child_branch(), Path::new("db"), Default::default());
-    let (backend, committer) = received.expect("a database");
+    let install = install(&[1], 9, 1);
+    let (backend, committer) = open_backend(database_with_single_child_branch());
     check(applier, committer, vec![install, Input::Committed(done), Input::Installed(backend)]);
 }
 
@@ -413,11 +375,7 @@ fn a_view_waits_until_the_pages_are_reshaped() {
 fn a_few_long_entries_make_a_snapshot_due() {
     let mut member = Member::new();
     // Deleting a key that does not exist stores nothing.
-    let delete = pb::DeleteRangeRequest { key: vec![1; 1 << 20].into(), ..Default::default() };
-    let delete = delete.encode_to_vec();
-    let request =
-        InternalRequestRef { op: Some(OpRef::DeleteRange(&delete)), ..Default::default() };
-    let data = Bytes::from(request.encode_to_vec());
+    let data = encode(0, OpRef::DeleteRange(&kv::delete(vec![1; 1 << 20], "").encode_to_vec()));
     let mut snapshots = Vec::new();
     for _ in 0..300 {
         let out = member.entry(EntryType::Normal, data.clone());
@@ -429,9 +387,7 @@ fn a_few_long_entries_make_a_snapshot_due() {
 #[test]
 fn the_reply_to_a_write_over_the_quota_says_what_it_has_changed() {
     let mut member = Member::open(MemDisk::new(), Some(1), Duration::ZERO);
-    let request =
-        InternalRequestRef { id: LOCAL, op: Some(OpRef::Put(b"\n\x01k")), ..Default::default() };
-    let reply = member.entry(EntryType::Normal, request.encode_to_vec()).replies.remove(0);
+    let reply = member.propose(OpRef::Put(b"\n\x01k")).replies.remove(0);
     let put = apply::Outcome::Put(apply::PutOutcome { revision: 2, prev_kv: None });
     assert_eq!(reply.result, Err(api::Error::NoSpace));
     assert_eq!(reply.side_effect.as_deref(), Some(&apply::SideEffect::OverQuota(put)));
@@ -440,21 +396,9 @@ fn the_reply_to_a_write_over_the_quota_says_what_it_has_changed() {
 #[test]
 fn a_name_is_proposed_again_to_each_new_leader_until_the_cluster_has_it() {
     let mut member = Member::new();
-    let local_member = cluster::Member {
-        id: 1,
-        peer_urls: vec!["http://a:1".to_owned()],
-        name: "before".to_owned(),
-        ..Default::default()
-    };
-    let change = raft::ConfChange {
-        node_id: 1,
-        context: local_member.to_json().into(),
-        ..Default::default()
-    };
-    member.entry(EntryType::ConfChange, change.encode_to_vec());
+    member.change(ConfChangeType::AddNode, 1, "before");
     let follow = |member: &mut Member, term| {
-        let mut out = Output::default();
-        member.applier.handle(Input::LeaderChanged { term, leader: 2 }, Duration::ZERO, &mut out);
+        let mut out = member.handle(Input::LeaderChanged { term, leader: 2 });
         member.applier.tick(Duration::ZERO, &mut out);
         member.applier.tick(Duration::ZERO, &mut out);
         out.proposals

@@ -4,13 +4,12 @@ use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use apply::{Answer, Command, DiskSpace, Input, Output};
 use prost::Message as _;
+use testkit::kv;
 
 use crate::member::Member;
 
 fn put(member: &mut Member) {
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-    let mut out = member.apply_as((b"", 0), OpRef::Put(&put.encode_to_vec()));
-    member.commit(&mut out);
+    member.propose(OpRef::Put(&kv::put("k", "").encode_to_vec()));
 }
 
 fn request(member: &mut Member, command: Command) -> Output {
@@ -24,14 +23,7 @@ fn check_full_disk(member: &mut Member) -> Output {
 /// The only voter of a cluster, whose file lacks its last put.
 fn with_unwritten_put() -> Member {
     let mut member = Member::new();
-    let local_member =
-        cluster::Member { id: 1, peer_urls: vec!["http://a:1".to_owned()], ..Default::default() };
-    let change = raft::ConfChange {
-        node_id: 1,
-        context: local_member.to_json().into(),
-        ..Default::default()
-    };
-    member.entry(raft::EntryType::ConfChange, change.encode_to_vec());
+    member.change(raft::ConfChangeType::AddNode, 1, "");
     let mut out = request(&mut member, Command::View);
     member.applier.tick(member.now, &mut out);
     member.commit(&mut out);

@@ -1,18 +1,16 @@
 //! A learner's lack of space does not stop the voters.
 
-use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use apply::{Applier, DefragSlots, DiskSpace, Input, LearnerSpace, Options, Output, Settings};
-use backend::Backend;
 use cluster::Cluster;
-use pb::alarm_request::AlarmAction::{self, Activate, Deactivate};
+use pb::alarm_request::AlarmAction::{Activate, Deactivate};
 use platform::MemDisk;
 use prost::Message;
 
-use crate::member::Member;
+use crate::member::{Member, no_space, open_backend};
 
 const RETENTION: Option<Duration> = Some(Duration::from_secs(60));
 
@@ -31,8 +29,7 @@ fn full(
     auto_free_retention: Option<Duration>,
 ) -> Member {
     let disk = MemDisk::new();
-    let opened = Backend::open(disk.clone(), Path::new("db"), backend::Options::default());
-    let (backend, committer) = opened.expect("a backend");
+    let (backend, committer) = open_backend(disk.clone());
     let settings = Settings { quota: Some(1), auto_free_retention, ..Settings::default() };
     let options = Options { settings, learner_space, ..Options::default() };
     let cluster = cluster(learner);
@@ -47,13 +44,8 @@ fn full(
 
 /// Lets a member apply its own publish request, which completes its startup.
 fn catch_up(member: &mut Member) {
-    let mut out = Output::default();
-    member.applier.tick(member.now, &mut out);
+    let mut out = member.tick();
     member.entry(raft::EntryType::Normal, out.proposals.remove(0));
-}
-
-fn no_space(action: AlarmAction, member_id: u64) -> pb::AlarmRequest {
-    pb::AlarmRequest { action: action.into(), member_id, alarm: pb::AlarmType::Nospace.into() }
 }
 
 fn proposed_alarms(out: &Output) -> Vec<pb::AlarmRequest> {

@@ -1,7 +1,6 @@
 //! With authentication enabled, a committed entry may only do what its user is permitted to do.
 
 use std::ops::{Deref, DerefMut};
-use std::path::Path;
 use std::time::Duration;
 
 use api::Error;
@@ -10,14 +9,13 @@ use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use apply::{Answer, Applier, Command, Input, Outcome, Output};
 use auth::{Access, Identity, TokenChange};
-use backend::Backend;
 use pb::alarm_request::AlarmAction;
 use pb::request_op::Request;
 use prost::Message;
-use raft::{ConfState, Snapshot, SnapshotMetadata};
 use sim::check::rbac::RbacModel;
+use testkit::kv;
 
-use crate::member::Member;
+use crate::member::{Member, install, open_backend};
 
 const KEYS: [&str; 6] = ["a", "b", "ba", "c", "d", "e"];
 const ENDS: [&str; 7] = ["", "", "\0", "b", "c", "d", "f"];
@@ -134,8 +132,7 @@ impl Modelled {
     }
 
     fn put(&mut self, name: &str, key: &str) -> Result<(), Error> {
-        let put = pb::PutRequest { key: key.to_owned().into(), ..Default::default() };
-        self.request(name, 4, &put).map(drop)
+        self.request(name, 4, &kv::put(key, "")).map(drop)
     }
 
     fn command(&mut self, command: Command) -> Answer {
@@ -292,18 +289,10 @@ fn users_and_roles_survive_a_restart_and_come_with_a_snapshot() {
     // Install the database on another member, which has no users yet.
     let mut late = Modelled::new();
     let before = late.applier.auth().clone();
-    let metadata = SnapshotMetadata {
-        conf_state: ConfState::from_voters(vec![1]),
-        index: member.index,
-        term: 1,
-    };
-    let snapshot = Snapshot { metadata, ..Snapshot::default() };
     let mut out = Output::default();
-    late.applier.handle(Input::Install(snapshot), Duration::ZERO, &mut out);
+    late.applier.handle(install(&[1], member.index, 1), Duration::ZERO, &mut out);
     let Modelled { member: Member { disk, index, .. }, users, .. } = member;
-    let (backend, _committer) =
-        Backend::open(disk.crashed(), Path::new("db"), backend::Options::default())
-            .expect("a file");
+    let (backend, _committer) = open_backend(disk.crashed());
     late.applier.handle(Input::Installed(backend), Duration::ZERO, &mut out);
     assert!(out.auth.is_some_and(|auth| auth.is_latest()) && !before.is_latest());
     assert_eq!(out.tokens, [TokenChange::Enabled]);
@@ -318,11 +307,7 @@ fn lease_access_requires_write_permission_on_its_keys() {
     member.add_user_with_role("ann");
     assert_eq!(member.permit("ann", 1, "a", "c"), Ok(()));
     assert_eq!(member.root(8, &pb::LeaseGrantRequest { id: 5, ttl: 100 }), Ok(()));
-    let put = |key: &str, lease| pb::PutRequest {
-        key: key.to_owned().into(),
-        lease,
-        ..Default::default()
-    };
+    let put = |key: &str, lease| pb::PutRequest { lease, ..kv::put(key, "") };
     let ann = |member: &Modelled| Identity::new("ann", member.applier.auth().revision());
     let check = |member: &Modelled, access| {
         let leases = member.applier.leases();
@@ -357,9 +342,8 @@ fn a_lease_expires_with_authentication_on() {
     assert_eq!(member.root(8, &pb::LeaseGrantRequest { id: 5, ttl: 2 }), Ok(()));
     let put = pb::PutRequest { key: "k".into(), lease: 5, ..Default::default() };
     assert_eq!(member.root(4, &put), Ok(()));
-    let mut out = Output::default();
     let due = apply::LeasesDue { expired: vec![5], ..Default::default() };
-    member.applier.handle(Input::LeasesDue(due), Duration::ZERO, &mut out);
+    let out = member.handle(Input::LeasesDue(due));
     let [(5, revoke)] = &out.lease_requests[0].revocations[..] else { panic!("{out:?}") };
     let revoke = InternalRequestRef::decode(revoke).expect("a request");
     // The request is applied even if users have changed since it was proposed.

@@ -1,15 +1,12 @@
 //! A process retries publishing its attributes until it has applied one of its own requests.
 
-use std::path::Path;
 use std::time::Duration;
 
 use apply::{Applier, Input, Options, Output};
-use backend::Backend;
 use bytes::Bytes;
 use platform::MemDisk;
-use raft::{ConfState, Entry, Snapshot, SnapshotMetadata};
 
-use crate::member::empty;
+use crate::member::{empty, install, next_entry, open_backend};
 
 /// One process of member 1, which follows member 2.
 struct Follower {
@@ -32,8 +29,7 @@ impl Follower {
     }
 
     fn apply(&mut self, data: Bytes) {
-        let index = self.applier.applied_index() + 1;
-        self.handle(Input::Entries(vec![Entry { term: 1, index, data, ..Entry::default() }]));
+        self.handle(next_entry(&self.applier, data));
     }
 
     /// The proposal that is due now.
@@ -52,13 +48,10 @@ impl Follower {
     }
 
     fn install_snapshot(&mut self) {
-        let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
-        let (mut backend, _) = opened.expect("a backend");
+        let (mut backend, _) = open_backend(MemDisk::new());
         let index = self.applier.applied_index() + 9;
         backend.set_consistent_index(index, 1);
-        let conf_state = ConfState::from_voters(vec![1]);
-        let metadata = SnapshotMetadata { conf_state, index, term: 1 };
-        self.handle(Input::Install(Snapshot { metadata, ..Snapshot::default() }));
+        self.handle(install(&[1], index, 1));
         self.handle(Input::Installed(backend));
     }
 }

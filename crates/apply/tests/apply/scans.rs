@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
-use api::wire::Encode as _;
+use api::internal::OpRef;
 use apply::{Options, Output};
 use pb::request_op::Request;
 use prost::Message as _;
-use raft::EntryType;
+use testkit::kv;
 
-use crate::member::{LOCAL, Member};
+use crate::member::Member;
 
 /// Enough for a range to be long.
 const KEYS: usize = 150;
@@ -24,13 +23,8 @@ impl Member {
         member
     }
 
-    fn propose(&mut self, op: OpRef<'_>) -> Output {
-        let request = InternalRequestRef { id: LOCAL, op: Some(op), ..Default::default() };
-        self.entry(EntryType::Normal, request.encode_to_vec())
-    }
-
     fn txn(&mut self, requests: Vec<Request>) -> Output {
-        self.propose(OpRef::Txn(&txn(requests).encode_to_vec()))
+        self.propose(OpRef::Txn(&kv::txn(requests).encode_to_vec()))
     }
 
     /// Deletes all keys, and compacts as far as it can.
@@ -46,42 +40,22 @@ impl Member {
     fn work(&mut self) {
         for _ in 0..10 {
             self.now += Duration::from_secs(1);
-            let mut out = Output::default();
-            self.applier.tick(self.now, &mut out);
+            let mut out = self.tick();
             self.commit(&mut out);
         }
     }
 }
 
-fn txn(requests: Vec<Request>) -> pb::TxnRequest {
-    let success =
-        requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
-    pb::TxnRequest { success, ..Default::default() }
-}
-
 fn put(key: &str) -> Request {
-    Request::RequestPut(pb::PutRequest {
-        key: key.to_owned().into(),
-        value: "v".into(),
-        ..Default::default()
-    })
+    Request::RequestPut(kv::put(key, "v"))
 }
 
 fn delete(key: &'static str, range_end: &'static str) -> Request {
-    Request::RequestDeleteRange(pb::DeleteRangeRequest {
-        key: key.into(),
-        range_end: range_end.into(),
-        prev_kv: false,
-    })
+    Request::RequestDeleteRange(kv::delete(key, range_end))
 }
 
 fn range(range_end: &'static str, revision: i64) -> Request {
-    Request::RequestRange(pb::RangeRequest {
-        key: "m".into(),
-        range_end: range_end.into(),
-        revision,
-        ..Default::default()
-    })
+    Request::RequestRange(pb::RangeRequest { revision, ..kv::range("m", range_end) })
 }
 
 #[test]
@@ -95,7 +69,7 @@ fn a_deferred_range_sees_what_it_would_have_seen_inline() {
         (delete("l", "m001"), true),
         (delete("m149", "\0"), true),
     ];
-    let nested = Request::RequestTxn(txn(vec![delete("b", ""), range("n", 0)]));
+    let nested = Request::RequestTxn(kv::txn([delete("b", ""), range("n", 0)]));
     for (earlier, is_earlier_within) in &writes {
         for (later, is_later_within) in &writes {
             let is_between = *is_earlier_within && *is_later_within;

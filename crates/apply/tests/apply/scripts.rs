@@ -14,14 +14,14 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::key_value::KeyValueRef;
-use api::wire::Encode;
 use apply::{Command, DeleteOutcome, Input, OpOutcome, Outcome, Output, PutOutcome};
 use bytes::Bytes;
 use mvcc::{EventKind, Reader};
 use prost::Message;
 use raft::Entry;
+use testkit::kv;
 
-use crate::member::Member;
+use crate::member::{LOCAL, Member, encode};
 use crate::txn_text;
 
 struct State {
@@ -106,8 +106,7 @@ impl State {
     }
 
     fn get(&self, tokens: &[&str]) -> String {
-        let request = Some(pb::request_op::Request::RequestRange(txn_text::range(tokens)));
-        let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+        let txn = kv::txn([pb::request_op::Request::RequestRange(txn_text::range(tokens))]);
         let reader: Reader = self.member.applier.reader();
         match apply::evaluate_read_only(&reader, &txn, &|| {}) {
             Ok(outcome) => op_text(&outcome.responses[0]) + "\n",
@@ -157,7 +156,6 @@ fn number(text: &str) -> i64 {
 type Operation = fn(&[u8]) -> OpRef<'_>;
 
 fn request(command: &str, rest: &str, tokens: &[&str]) -> Bytes {
-    let id = 1 << 48 | 1;
     let (message, op): (Vec<u8>, Operation) = match command {
         "put" => (txn_text::put(tokens).encode_to_vec(), |m| OpRef::Put(m)),
         "del" => (txn_text::delete(tokens).encode_to_vec(), |m| OpRef::DeleteRange(m)),
@@ -189,8 +187,7 @@ fn request(command: &str, rest: &str, tokens: &[&str]) -> Bytes {
         }
         other => panic!("unknown command {other}"),
     };
-    let request = InternalRequestRef { id, op: Some(op(&message)), ..Default::default() };
-    request.encode_to_vec().into()
+    encode(LOCAL | 1, op(&message))
 }
 
 fn record(raw: &Bytes) -> String {

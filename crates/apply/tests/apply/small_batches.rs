@@ -1,20 +1,19 @@
 //! With the default flags, a trickle of plain writes is seldom committed. No other commit is
 //! delayed.
 
-use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::membershippb;
-use apply::{Answer, Applier, Command, Input, Options, Output, Settings};
-use backend::{Backend, PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, SMALL_BATCH_WAIT};
-use cluster::Cluster;
-use platform::MemDisk;
+use apply::{Answer, Command, Input, Options, Output, Settings};
+use backend::{PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, SMALL_BATCH_WAIT};
+use pb::alarm_request::AlarmAction;
 use prost::Message;
-use raft::{ConfChange, ConfChangeType, ConfState, EntryType};
+use raft::{ConfChangeType, EntryType};
+use testkit::kv;
 
-use crate::member::Member;
+use crate::member::{Member, no_space};
 
 const LOCAL: u64 = 3;
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -26,21 +25,13 @@ type Step = fn(&mut Member);
 
 /// A follower that has just started.
 fn follower(small_batches_wait: bool, quota: Option<u64>) -> Member {
-    let disk = MemDisk::new();
-    let options = backend::Options { small_batches_wait, ..backend::Options::default() };
-    let (backend, committer) =
-        Backend::open(disk.clone(), Path::new("db"), options).expect("a backend");
+    let backend_options = backend::Options { small_batches_wait, ..backend::Options::default() };
     let settings = Settings { quota, ..Settings::default() };
     let options = Options { member_id: LOCAL, settings, ..Options::default() };
-    let cluster = Cluster::from_members(1, []);
-    let voters = ConfState::from_voters(vec![1]);
-    let (applier, _) =
-        Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO).expect("a state");
-    let mut member = Member { disk, applier, committer, index: 0, now: Duration::ZERO };
+    let mut member = Member::with_backend(backend_options, options);
     give(&mut member, Input::LeaderChanged { term: 1, leader: 2 });
     // It would retry its publish request until that is applied.
-    let mut out = Output::default();
-    member.applier.tick(member.now, &mut out);
+    let mut out = member.tick();
     let publication = out.proposals.pop().expect("a publication");
     member.commit(&mut out);
     member.entry(EntryType::Normal, publication.to_vec());
@@ -67,33 +58,12 @@ fn give(member: &mut Member, input: Input) -> Output {
     out
 }
 
-fn request(member: &mut Member, op: OpRef<'_>) {
-    let mut out = member.apply_as((b"", 0), op);
-    member.commit(&mut out);
-}
-
 fn put(member: &mut Member, bytes: usize) {
-    let put =
-        pb::PutRequest { key: "k".into(), value: vec![7; bytes].into(), ..Default::default() };
-    request(member, OpRef::Put(&put.encode_to_vec()));
+    member.propose(OpRef::Put(&kv::put("k", vec![7; bytes]).encode_to_vec()));
 }
 
 fn raise_alarm(member: &mut Member) {
-    let alarm = pb::AlarmRequest {
-        action: pb::alarm_request::AlarmAction::Activate.into(),
-        member_id: 2,
-        alarm: pb::AlarmType::Nospace.into(),
-    };
-    request(member, OpRef::Alarm(&alarm.encode_to_vec()));
-}
-
-fn change_member(member: &mut Member, change_type: ConfChangeType, id: u64) {
-    let peer_urls = vec![format!("http://m{id}:2380")];
-    let is_learner = change_type == ConfChangeType::AddLearnerNode;
-    let described = cluster::Member { id, peer_urls, is_learner, ..cluster::Member::default() };
-    let change =
-        ConfChange { change_type, node_id: id, context: described.to_json().into(), id: 0 };
-    member.entry(EntryType::ConfChange, change.encode_to_vec());
+    member.propose(OpRef::Alarm(&no_space(AlarmAction::Activate, 2).encode_to_vec()));
 }
 
 /// Lets time pass, with ticks only at the times that the applier requests.
@@ -101,8 +71,7 @@ fn pass(member: &mut Member, time: Duration) {
     let end = member.now + time;
     while let Some(at) = member.applier.next_tick().filter(|at| *at <= end) {
         member.now = member.now.max(at);
-        let mut out = Output::default();
-        member.applier.tick(member.now, &mut out);
+        let mut out = member.tick();
         member.commit(&mut out);
     }
     member.now = end;
@@ -170,10 +139,9 @@ fn no_batch_waits_with_a_given_interval_or_near_the_quota() {
 fn leases_and_deletions_wait_like_puts() {
     let mut member = waiting();
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 60 };
-    request(&mut member, OpRef::LeaseGrant(&grant.encode_to_vec()));
-    request(&mut member, OpRef::LeaseRevoke(&pb::LeaseRevokeRequest { id: 7 }.encode_to_vec()));
-    let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
-    request(&mut member, OpRef::DeleteRange(&delete.encode_to_vec()));
+    member.propose(OpRef::LeaseGrant(&grant.encode_to_vec()));
+    member.propose(OpRef::LeaseRevoke(&pb::LeaseRevokeRequest { id: 7 }.encode_to_vec()));
+    member.propose(OpRef::DeleteRange(&kv::delete("k", "").encode_to_vec()));
     pass(&mut member, PAUSE);
     assert_eq!(lag(&member), 4);
 }
@@ -191,17 +159,17 @@ fn what_is_rare_or_large_ends_the_wait_at_once() {
         ("an alarm", raise_alarm),
         ("a compaction", |member| {
             let compaction = pb::CompactionRequest { revision: 2, physical: false };
-            request(member, OpRef::Compaction(&compaction.encode_to_vec()));
+            member.propose(OpRef::Compaction(&compaction.encode_to_vec()));
         }),
         ("a role", |member| {
             let role = pb::AuthRoleAddRequest { name: "role".into() };
-            request(member, OpRef::AuthRoleAdd(&role.encode_to_vec()));
+            member.propose(OpRef::AuthRoleAdd(&role.encode_to_vec()));
         }),
         ("a version", |member| {
             let version = membershippb::ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
-            request(member, OpRef::ClusterVersionSet(&version.encode_to_vec()));
+            member.propose(OpRef::ClusterVersionSet(&version.encode_to_vec()));
         }),
-        ("a member", |member| change_member(member, ConfChangeType::AddNode, 2)),
+        ("a member", |member| drop(member.change(ConfChangeType::AddNode, 2, ""))),
         ("a large value", |member| put(member, SMALL_BATCH_BYTES)),
         ("many rows", |member| (0..SMALL_BATCH_RECORDS).for_each(|_| put(member, 1))),
         ("many entries without a row", |member| {
@@ -225,8 +193,7 @@ fn no_batch_waits_without_a_leader_or_under_an_alarm() {
     for step in steps {
         let mut member = waiting();
         step(&mut member);
-        let delete = pb::DeleteRangeRequest { key: "k".into(), ..Default::default() };
-        request(&mut member, OpRef::DeleteRange(&delete.encode_to_vec()));
+        member.propose(OpRef::DeleteRange(&kv::delete("k", "").encode_to_vec()));
         assert_eq!(lag(&member), 1);
         pass(&mut member, INTERVAL);
         assert_eq!(lag(&member), 0);
@@ -243,15 +210,15 @@ fn a_stop_writes_the_batch_that_waits() {
 #[test]
 fn no_batch_waits_on_a_learner() {
     let mut member = waiting();
-    change_member(&mut member, ConfChangeType::AddLearnerNode, LOCAL);
+    member.change(ConfChangeType::AddLearnerNode, LOCAL, "");
     assert_eq!(trickle(&mut member, 100), 100);
 }
 
 #[test]
 fn the_removal_of_a_member_does_not_wait_for_the_interval() {
     let mut member = follower(false, None);
-    change_member(&mut member, ConfChangeType::AddLearnerNode, 4);
+    member.change(ConfChangeType::AddLearnerNode, 4, "");
     assert_eq!(lag(&member), 1);
-    change_member(&mut member, ConfChangeType::RemoveNode, 4);
+    member.change(ConfChangeType::RemoveNode, 4, "");
     assert_eq!(lag(&member), 0);
 }

@@ -1,30 +1,24 @@
 //! An applier that gets only the ticks it requests completes all its work, and requests no
 //! unnecessary ticks.
 
-use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
-use api::wire::Encode;
+use api::internal::OpRef;
 use apply::{Applier, AutoCompaction, Input, Options, Output, Settings};
-use backend::{Backend, Committer};
+use backend::Committer;
 use bytes::Bytes;
-use cluster::Cluster;
+use pb::alarm_request::AlarmAction;
 use platform::MemDisk;
 use prost::Message;
-use raft::{ConfState, Entry};
+use testkit::kv;
 
-use crate::member::empty;
+use crate::member::{empty, encode, next_entry, no_space, open_backend, restore};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn request(op: OpRef<'_>) -> Bytes {
-    InternalRequestRef { op: Some(op), ..Default::default() }.encode_to_vec().into()
-}
-
 fn put() -> Bytes {
-    request(OpRef::Put(&pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec()))
+    encode(0, OpRef::Put(&pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec()))
 }
 
 /// A single-member cluster whose proposals are committed at once.
@@ -76,8 +70,7 @@ impl Driver {
     }
 
     fn apply(&mut self, data: Bytes) {
-        let index = self.applier.applied_index() + 1;
-        self.handle(Input::Entries(vec![Entry { term: 1, index, data, ..Entry::default() }]));
+        self.handle(next_entry(&self.applier, data));
     }
 
     fn put(&mut self) {
@@ -147,9 +140,7 @@ fn snapshots_are_saved_although_the_next_is_due_before_each_commit_ends() {
     let mut out = Output::default();
     for _ in 0..10 {
         for _ in 0..5 {
-            let index = member.applier.applied_index() + 1;
-            let entry = Entry { term: 1, index, data: put(), ..Entry::default() };
-            member.applier.handle(Input::Entries(vec![entry]), member.now, &mut out);
+            member.applier.handle(next_entry(&member.applier, put()), member.now, &mut out);
         }
         let done = member.committer.commit(out.commit.take().expect("a batch")).expect("a commit");
         member.applier.handle(Input::Committed(done), member.now, &mut out);
@@ -167,16 +158,16 @@ fn a_defragmentation_becomes_due_although_compactions_never_end() {
         ..Settings::default()
     };
     let mut member = Driver::with(Options { settings, ..Options::default() });
-    let large =
-        pb::PutRequest { key: "k".into(), value: vec![0; 20 << 20].into(), ..Default::default() };
-    member.apply(request(OpRef::Put(&large.encode_to_vec())));
+    let large = kv::put("k", vec![0; 20 << 20]);
+    member.apply(encode(0, OpRef::Put(&large.encode_to_vec())));
     member.wait(HOUR);
     let becomes_due = (0..100).any(|_| {
         (0..3).for_each(|_| member.put());
         let revision = member.applier.reader().current_revision();
-        member.apply(request(OpRef::Compaction(
-            &pb::CompactionRequest { revision, physical: false }.encode_to_vec(),
-        )));
+        member.apply(encode(
+            0,
+            OpRef::Compaction(&pb::CompactionRequest { revision, physical: false }.encode_to_vec()),
+        ));
         member.wait(Duration::from_millis(10));
         assert!(member.applier.is_busy());
         member.applier.defrag_state(member.now).need == apply::DefragNeed::Due
@@ -198,12 +189,8 @@ fn the_alarm_of_a_member_that_the_cluster_never_had_ends_only_with_auto_free() {
     for auto_free_retention in [None, Some(HOUR)] {
         let settings = Settings { auto_free_retention, ..Settings::default() };
         let mut member = Driver::with(Options { settings, ..Options::default() });
-        let alarm = pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Activate.into(),
-            member_id: 77,
-            alarm: pb::AlarmType::Nospace.into(),
-        };
-        member.apply(request(OpRef::Alarm(&alarm.encode_to_vec())));
+        let alarm = no_space(AlarmAction::Activate, 77);
+        member.apply(encode(0, OpRef::Alarm(&alarm.encode_to_vec())));
         member.wait(HOUR / 60);
         assert_eq!(member.applier.alarms().is_empty(), auto_free_retention.is_some());
     }
@@ -228,16 +215,12 @@ fn fast_writes_bring_a_check_forward_and_a_wal_low_on_space_gets_its_snapshot() 
 /// A database of etcd 3.4 has the index of its last entry, but not the term.
 #[test]
 fn a_wal_low_on_space_gets_no_snapshot_until_the_term_is_known() {
-    let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
-    let (mut backend, committer) = opened.expect("a backend");
+    let (mut backend, committer) = open_backend(MemDisk::new());
     backend.set_consistent_index(5, 0);
     let settings = Settings { auto_free_retention: Some(HOUR), ..Settings::default() };
     let options = Options { settings, ..Options::default() };
-    let cluster = Cluster::from_members(1, []);
-    let voters = ConfState::from_voters(vec![1]);
+    let (applier, _) = restore(backend, options, &[1]);
     let now = Duration::ZERO;
-    let (applier, _) =
-        Applier::restore(backend, options, cluster, voters, 0, now).expect("a state");
     let mut member = Driver { applier, committer, now, commits: Vec::new(), snapshot_index: 0 };
     let disk = apply::DiskSpace { free: 1 << 30, log_free: 100, ..Default::default() };
     member.handle(Input::Disk(apply::DiskSpace { segments: 2, segment_bytes: 64, ..disk }));
@@ -258,9 +241,11 @@ fn the_last_snapshot_that_is_due_needs_no_further_input() {
     // The first entry begins a commit, the second makes a snapshot due, and the third the next one.
     let mut out = Output::default();
     for bytes in [1, 101, 101] {
-        let index = member.applier.applied_index() + 1;
-        let entry = Entry { term: 1, index, data: vec![0; bytes].into(), ..Entry::default() };
-        member.applier.handle(Input::Entries(vec![entry]), member.now, &mut out);
+        member.applier.handle(
+            next_entry(&member.applier, vec![0; bytes].into()),
+            member.now,
+            &mut out,
+        );
     }
     member.perform(out);
     member.wait(HOUR);

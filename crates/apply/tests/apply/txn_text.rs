@@ -3,6 +3,7 @@
 use api::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
+use testkit::kv;
 
 /// `KEY VALUE [lease=ID] [prev] [ignore_value] [ignore_lease]`; the value `-` is empty.
 pub(crate) fn put(tokens: &[&str]) -> pb::PutRequest {
@@ -21,22 +22,14 @@ pub(crate) fn put(tokens: &[&str]) -> pb::PutRequest {
 /// `KEY [END] [prev]`; the end `-` means none.
 pub(crate) fn delete(tokens: &[&str]) -> pb::DeleteRangeRequest {
     let end = tokens.get(1).copied().filter(|end| *end != "-" && *end != "prev").unwrap_or("");
-    pb::DeleteRangeRequest {
-        key: tokens[0].to_owned().into(),
-        range_end: end.to_owned().into(),
-        prev_kv: tokens.contains(&"prev"),
-    }
+    pb::DeleteRangeRequest { prev_kv: tokens.contains(&"prev"), ..kv::delete(tokens[0], end) }
 }
 
 /// `KEY [END [REVISION]]`; the end `-` means none.
 pub(crate) fn range(tokens: &[&str]) -> pb::RangeRequest {
     let end = tokens.get(1).copied().filter(|end| *end != "-").unwrap_or("");
-    pb::RangeRequest {
-        key: tokens[0].to_owned().into(),
-        range_end: end.to_owned().into(),
-        revision: tokens.get(2).map_or(0, |revision| revision.parse().expect("a revision")),
-        ..Default::default()
-    }
+    let revision = tokens.get(2).map_or(0, |revision| revision.parse().expect("a revision"));
+    pb::RangeRequest { revision, ..kv::range(tokens[0], end) }
 }
 
 /// `if CONDITIONS then OPS else OPS`; any part may be left out.
@@ -108,10 +101,7 @@ fn ops(text: &str) -> Vec<pb::RequestOp> {
     let mut ops = Vec::new();
     let mut rest = text;
     while !rest.trim().is_empty() {
-        let (op, behind) = match split_outside(rest, " ; ") {
-            (op, behind) if op.len() < rest.len() => (op, behind),
-            (op, _) => (op, ""),
-        };
+        let (op, behind) = split_outside(rest, " ; ");
         ops.push(pb::RequestOp { request: Some(request(op.trim())) });
         rest = behind;
     }

@@ -63,7 +63,7 @@ fn open<D: Disk>(disk: D) -> (Backend, Committer<D>) {
     Backend::open(disk, Path::new(PATH), options).expect("open")
 }
 
-fn commit<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>) {
+pub(crate) fn commit<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>) {
     let batch = backend.freeze().expect("something to write");
     let committed = committer.commit(batch).expect("commit");
     backend.handle_committed(committed);

@@ -13,6 +13,8 @@ use bytes::Bytes;
 use platform::{Disk, Fault, MemDisk, OsDisk};
 use proptest::prelude::*;
 
+use crate::defrag::commit;
+
 const PATH: &str = "/d/db";
 const BUCKETS: [Bucket; 3] = [Bucket::Key, Bucket::Lease, Bucket::AuthUsers];
 
@@ -355,15 +357,11 @@ fn a_batch_is_due_when_it_is_full_or_old() {
 fn an_index_alone_is_written_on_request() {
     let disk = MemDisk::new();
     let (mut backend, mut committer) = open(&disk);
-    let batch = backend.freeze().expect("buckets");
-    let committed = committer.commit(batch).expect("commit");
-    backend.handle_committed(committed);
+    commit(&mut backend, &mut committer);
     assert!(backend.freeze().is_none());
     backend.set_consistent_index(0x0102, 3);
     assert!(!backend.wants_commit(Duration::from_secs(9)));
-    let batch = backend.freeze().expect("index");
-    let committed = committer.commit(batch).expect("commit");
-    backend.handle_committed(committed);
+    commit(&mut backend, &mut committer);
     let record = |key: &[u8]| backend.get(Bucket::Meta, key).expect("get");
     assert_eq!(record(b"consistent_index").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 1, 2][..]));
     assert_eq!(record(b"term").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 0, 3][..]));
@@ -382,9 +380,7 @@ fn the_hash_goes_over_names_keys_and_values() {
     backend.put(Bucket::Meta, b"confState", Bytes::from_static(b"{}"));
     backend.put(Bucket::Meta, b"storageVersion", Bytes::from_static(b"3.7.0"));
     backend.set_consistent_index(0, 7);
-    let batch = backend.freeze().expect("rows");
-    let committed = committer.commit(batch).expect("commit");
-    backend.handle_committed(committed);
+    commit(&mut backend, &mut committer);
     let tx = backend.reader().snapshot();
     let local = b"alarmauthauthRolesauthUsersclusterkeyk1v1k2v2leasemembersmembers_removed\
         metaconfState{}";
@@ -402,8 +398,7 @@ fn check_zero_copy_values_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
         for key in 0..50_u8 {
             backend.put(Bucket::Key, &[key], Bytes::from(vec![letter; 3000]));
         }
-        let batch = backend.freeze().expect("rows");
-        backend.handle_committed(committer.commit(batch).expect("commit"));
+        commit(backend, committer);
     };
     let mut first = open();
     write(&mut first, b'a');
@@ -449,8 +444,7 @@ fn transactions_are_counted() {
     let snapshots = [backend.reader().snapshot(), backend.reader().snapshot()];
     assert_eq!(backend.open_read_txs(), 3);
     backend.put(Bucket::Key, b"k", Bytes::new());
-    let batch = backend.freeze().expect("rows");
-    backend.handle_committed(committer.commit(batch).expect("commit"));
+    commit(&mut backend, &mut committer);
     assert_eq!(backend.open_read_txs(), 3);
     drop(snapshots);
     assert_eq!(backend.open_read_txs(), 1);

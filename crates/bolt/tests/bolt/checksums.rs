@@ -7,6 +7,8 @@ use std::path::Path;
 use bolt::{CorruptedPage, Db, Error, Medium, Options, ReadTx, Scrub};
 use platform::{Disk, Fault, File, MemDisk, Open};
 
+use crate::corruption::{disk_with, read_file};
+
 const PATH: &str = "/d/db";
 const PAGE: usize = 1024;
 const KEYS: u32 = 700;
@@ -19,24 +21,11 @@ fn open(disk: &MemDisk) -> Result<Db<MemDisk>, Error> {
     Db::open(disk.clone(), Path::new(PATH), options)
 }
 
-fn bytes_of(disk: &MemDisk) -> Vec<u8> {
-    let file = disk.open(Path::new(PATH), Open::Read).expect("open");
-    let mut bytes = vec![0; file.len().expect("len") as usize];
-    file.read_exact_at(&mut bytes, 0).expect("read");
-    bytes
-}
-
 fn write(disk: &MemDisk, bytes: &[u8], offset: usize) {
     let file = disk.open(Path::new(PATH), Open::Create(0o600)).expect("open");
     file.write_all_at(bytes, offset as u64).expect("write");
     file.sync_all().expect("sync");
     disk.sync_dir(Path::new("/d")).expect("sync");
-}
-
-fn disk_with(bytes: &[u8]) -> MemDisk {
-    let disk = MemDisk::new();
-    write(&disk, bytes, 0);
-    disk
 }
 
 fn key(number: u32) -> Vec<u8> {
@@ -76,9 +65,9 @@ fn test_file() -> (Vec<u8>, Vec<u8>, Elements) {
     for round in 2..5 {
         fill(&mut db, &mut elements, round, 21).expect("commit");
     }
-    let before = bytes_of(&disk);
+    let before = read_file(&disk);
     fill(&mut db, &mut elements, 5, 21).expect("commit");
-    (before, bytes_of(&disk), elements)
+    (before, read_file(&disk), elements)
 }
 
 fn corrupted_pages(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<CorruptedPage> {
@@ -188,7 +177,7 @@ fn corruption_after_the_first_read_is_detected_and_never_gets_a_new_checksum() {
     fill(&mut db, &mut elements, 6, 100).expect("commit");
     let tx = db.begin_read();
     assert!(!check_reads(&tx, &elements));
-    let now = bytes_of(&disk);
+    let now = read_file(&disk);
     let value = [key(400), vec![6; 20]].concat();
     let at = now.windows(value.len()).position(|bytes| bytes == value).expect("the row");
     write(&disk, &[7], at + value.len() - 1);
@@ -242,7 +231,7 @@ fn an_interrupted_checksum_migration_is_atomic() {
     let disk = MemDisk::new();
     let mut elements = Elements::new();
     fill(&mut open(&disk).expect("open"), &mut elements, 1, 1).expect("commit");
-    let bytes = bytes_of(&disk);
+    let bytes = read_file(&disk);
     for after in 0.. {
         let disk = disk_with(&bytes);
         let mut db = open(&disk).expect("open");
@@ -269,14 +258,14 @@ fn keys_that_are_out_of_order_get_no_checksums() {
     for number in [0, 5, 333] {
         let disk = MemDisk::new();
         fill(&mut open(&disk).expect("open"), &mut Elements::new(), 1, 1).expect("commit");
-        let mut bytes = bytes_of(&disk);
+        let mut bytes = read_file(&disk);
         let element = [key(number), vec![1; 20]].concat();
         let at = bytes.windows(element.len()).position(|bytes| bytes == element).expect("the row");
         bytes[at] = b'z';
         let disk = disk_with(&bytes);
         let error = open(&disk).expect("open").add_checksums(|_| ()).expect_err("out of order");
         assert!(matches!(error, Error::Corrupted(_)), "{error}");
-        assert!(bytes_of(&disk) == bytes, "the file is unchanged");
+        assert!(read_file(&disk) == bytes, "the file is unchanged");
     }
 }
 

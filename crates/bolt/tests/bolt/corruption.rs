@@ -15,14 +15,14 @@ fn options(page_size: u32) -> Options {
     Options { page_size, map_bytes: 0, alloc_bytes: 0, ..Options::default() }
 }
 
-fn read_file(disk: &MemDisk) -> Vec<u8> {
+pub(crate) fn read_file(disk: &MemDisk) -> Vec<u8> {
     let file = disk.open(Path::new(PATH), Open::Read).expect("open");
     let mut bytes = vec![0; file.len().expect("len") as usize];
     file.read_exact_at(&mut bytes, 0).expect("read");
     bytes
 }
 
-fn disk_with(bytes: &[u8]) -> MemDisk {
+pub(crate) fn disk_with(bytes: &[u8]) -> MemDisk {
     let disk = MemDisk::new();
     let file = disk.open(Path::new(PATH), Open::Create(0o600)).expect("create");
     file.write_all_at(bytes, 0).expect("write");

@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::support::{count, run, session, with_member};
+use crate::support::{count, run, session, wait_for_keys, with_member};
 
 /// The numbers of scheduler turns after which futures are dropped, so that they are interrupted at
 /// different steps.
@@ -120,7 +120,7 @@ fn an_attempt_that_is_cancelled_takes_nothing_from_others_of_its_session() {
             waits.lock().await.expect("lock");
             waits
         });
-        eventually_async("the waiter's key", async || count(&client, "lock/").await == 2).await;
+        wait_for_keys(&client, "lock/", 2).await;
         for polls in POLL_COUNTS {
             assert!(poll_at_most(polls, Mutex::new(&same, "lock").lock()).await.is_none());
             poll_at_most(polls, Mutex::new(&two, "lock").try_lock()).await;

@@ -6,9 +6,11 @@ use client::concurrency::{
 };
 use client::{Client, Error, Put};
 use testkit::etcd::embedded::Endpoints as _;
-use testkit::{eventually_async, in_time};
+use testkit::in_time;
 
-use crate::support::{FaultProxy, LONG_TTL, count, run, session, single_member, with_member};
+use crate::support::{
+    FaultProxy, LONG_TTL, count, run, session, single_member, wait_for_keys, with_member,
+};
 
 async fn value(client: &Client, key: &str) -> String {
     let kvs = client.get(key).await.expect("get").kvs;
@@ -69,26 +71,18 @@ fn a_lock_is_tried_given_up_and_lost() {
         assert!(!client.txn().when(other.is_owner()).await.expect("txn").succeeded);
 
         // A session that stops waiting leaves the queue.
-        {
-            let waiting = other.lock();
-            let mut waiting = std::pin::pin!(waiting);
-            let is_queued = async || count(&client, "lock/").await == 2;
-            tokio::select! {
-                result = &mut waiting => panic!("{result:?}"),
-                () = eventually_async("the waiter's key", is_queued) => {}
-            }
+        tokio::select! {
+            result = other.lock() => panic!("{result:?}"),
+            () = wait_for_keys(&client, "lock/", 2) => {}
         }
-        eventually_async("the waiter's key to be deleted", async || {
-            count(&client, "lock/").await == 1
-        })
-        .await;
+        wait_for_keys(&client, "lock/", 1).await;
 
         // The session that waits gets the lock when the holder's session ends.
         let waiting = tokio::spawn(async move {
             other.lock().await.expect("lock");
             other
         });
-        eventually_async("the waiter's key", async || count(&client, "lock/").await == 2).await;
+        wait_for_keys(&client, "lock/", 2).await;
         first.close().await.expect("close");
         let mut other = waiting.await.expect("a task");
         assert!(!client.txn().when(holder.is_owner()).await.expect("txn").succeeded);
@@ -107,7 +101,7 @@ fn a_waiter_is_notified_when_its_session_ends() {
         let second = client.session().ttl(LONG_TTL).await.expect("a session");
         let mut waiting = Mutex::new(&second, "lock");
         let revoke = async {
-            eventually_async("the waiter's key", async || count(&client, "lock/").await == 2).await;
+            wait_for_keys(&client, "lock/", 2).await;
             client.lease_revoke(second.lease()).await.expect("revoke");
             proxy.cut();
         };
@@ -148,8 +142,7 @@ fn an_election_has_one_leader() {
             two.campaign("two").await.expect("campaign");
             two
         });
-        eventually_async("the second candidate's key", async || count(&client, "lead/").await == 2)
-            .await;
+        wait_for_keys(&client, "lead/", 2).await;
         resumed.resign().await.expect("resign");
         let two = waiting.await.expect("a task");
         assert_eq!(observer.next().await.expect("a leader").value, "two");
@@ -159,19 +152,11 @@ fn an_election_has_one_leader() {
         one.resign().await.expect("nothing to do");
 
         // A session that drops its campaign is no longer a candidate.
-        {
-            let campaign = one.campaign("one");
-            let mut campaign = std::pin::pin!(campaign);
-            let is_queued = async || count(&client, "lead/").await == 2;
-            tokio::select! {
-                result = &mut campaign => panic!("{result:?}"),
-                () = eventually_async("the second candidate's key", is_queued) => {}
-            }
+        tokio::select! {
+            result = one.campaign("one") => panic!("{result:?}"),
+            () = wait_for_keys(&client, "lead/", 2) => {}
         }
-        eventually_async("the second candidate's key to be deleted", async || {
-            count(&client, "lead/").await == 1
-        })
-        .await;
+        wait_for_keys(&client, "lead/", 1).await;
     });
 }
 
@@ -401,13 +386,12 @@ fn readers_share_and_writers_do_not() {
             writer.lock().await.expect("write");
             writer
         });
-        eventually_async("the writer's key", async || count(&client, "rw/write").await == 1).await;
+        wait_for_keys(&client, "rw/write", 1).await;
         let reading = tokio::spawn(async move {
             reader.read_lock().await.expect("read");
             reader
         });
-        eventually_async("the third reader's key", async || count(&client, "rw/read").await == 3)
-            .await;
+        wait_for_keys(&client, "rw/read", 3).await;
         first.unlock().await.expect("unlock");
         assert!(!writing.is_finished());
         second.unlock().await.expect("unlock");

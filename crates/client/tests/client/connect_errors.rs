@@ -3,19 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, Config, ConnectError, ConnectErrorKind, Error};
+use client::{Config, ConnectError, ConnectErrorKind, Error};
 use testkit::{Port, Scratch, eventually_async};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::listener::Listener;
-use crate::support::{FaultProxy, SHORT_TIMEOUT, run, single_member, with_fast_reconnect};
+use crate::support::{FaultProxy, SHORT_TIMEOUT, connect_fast, run, single_member};
 
 /// Reads until a request fails because of a connection error. Returns that error and the request's
 /// error message.
 async fn failure(config: Config) -> (ConnectError, String) {
-    let config = with_fast_reconnect(config).first_connection_timeout(Duration::from_millis(20));
-    let client = Client::connect(config).await.expect("a client");
+    let client = connect_fast(config.first_connection_timeout(Duration::from_millis(20))).await;
     assert!(client.last_connect_error().is_none());
     eventually_async("a connection attempt to fail", async || {
         let error = client.get("k").await.expect_err("no server");
@@ -77,7 +76,7 @@ fn an_attempt_to_connect_ends_at_its_timeout() {
         let unresponsive = Listener::start(&Arc::new(Some(&b""[..])), greet).await;
         let config =
             Config::new([&unresponsive.endpoint]).connect_timeout(Duration::from_millis(50));
-        let client = Client::connect(with_fast_reconnect(config)).await.expect("a client");
+        let client = connect_fast(config).await;
         let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
         eventually_async("a connection attempt to time out", async || {
             short_timeout_client.get("k").await.expect_err("no answer");

@@ -11,16 +11,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::support::{
-    FaultProxy, SHORT_TIMEOUT, advance_clock, config_for, connect_to, run, single_member, start,
-    start_with, start_with_fast_elections, timeout_with_reason, with_fast_reconnect,
+    FaultProxy, SHORT_TIMEOUT, advance_clock, config_for, connect_fast, connect_to, run,
+    single_member, start, start_with, start_with_fast_elections, timeout_with_reason,
 };
 
 #[test]
 fn a_cluster_stays_available_while_a_member_restarts() {
     run(async {
         let mut cluster = start(3);
-        let client =
-            Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
+        let client = connect_fast(config_for(&cluster)).await;
         let mut watcher = client.watch("k").await.expect("a watcher");
         let mut received = Vec::new();
         let mut last = 0;
@@ -67,8 +66,7 @@ fn calls_wait_for_a_member_and_say_why() {
     run(async {
         let mut cluster = start(1);
         cluster.stop(0);
-        let client =
-            Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
+        let client = connect_fast(config_for(&cluster)).await;
         let error = timeout_with_reason(&client).await;
         assert!(error.to_string().starts_with("context deadline exceeded: "), "{error}");
         assert_eq!(error.code(), Code::DeadlineExceeded);
@@ -189,9 +187,7 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
         let (cluster, direct) = single_member().await;
         for (reply, expected) in table {
             let (address, server) = first_sends(reply, cluster.address(0)).await;
-            let client = Client::connect(with_fast_reconnect(Config::new([address])))
-                .await
-                .expect("a client");
+            let client = connect_fast(Config::new([address])).await;
             let put = client.put("k", "v").await;
             assert_eq!(put.as_ref().err().map(client::Error::code), expected, "{reply:?} {put:?}");
             let may_have = put.err().map(|error| error.may_have_taken_effect());
@@ -202,15 +198,11 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
         // Reads are retried.
         for reply in [GOES_AWAY_AFTER_IT, CANCELED, b""] {
             let (address, server) = first_sends(reply, cluster.address(0)).await;
-            let client = Client::connect(with_fast_reconnect(Config::new([address])))
-                .await
-                .expect("a client");
+            let client = connect_fast(Config::new([address])).await;
             client.get("k").await.expect("get");
             server.abort();
             let (address, server) = first_sends(reply, cluster.address(0)).await;
-            let client = Client::connect(with_fast_reconnect(Config::new([address])))
-                .await
-                .expect("a client");
+            let client = connect_fast(Config::new([address])).await;
             client.txn().then(client::Get::new("k")).await.expect("txn");
             server.abort();
         }
@@ -226,8 +218,7 @@ fn a_graceful_member_shutdown_loses_no_write() {
     let config = cluster.config(0);
     let mut member = Member::start(config).expect("a member");
     run(async {
-        let client =
-            Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
+        let client = connect_fast(config_for(&cluster)).await;
         let (stop, stopped) = tokio::sync::watch::channel(false);
         let writers = [(); 8].map(|()| {
             let client = client.clone();
@@ -274,9 +265,8 @@ fn a_server_that_is_unresponsive_is_disconnected() {
         });
         let proxy = FaultProxy::to(cluster.address(0)).await;
         let second = Duration::from_secs(1);
-        let config =
-            with_fast_reconnect(Config::new([proxy.endpoint()])).keep_alive(second, 60 * second);
-        let client = Client::connect(config).await.expect("a client");
+        let client =
+            connect_fast(Config::new([proxy.endpoint()]).keep_alive(second, 60 * second)).await;
         client.put("k", "1").await.expect("put");
         proxy.drop_responses(true);
         let get = tokio::spawn(client.get("k").into_future());
@@ -315,8 +305,7 @@ fn a_non_grpc_server_is_reported() {
                     let _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
                 }
             });
-            let config = with_fast_reconnect(Config::new([address.clone()]));
-            let client = Client::connect(config).await.expect("a client");
+            let client = connect_fast(Config::new([address.clone()])).await;
             match timeout_with_reason(&client).await {
                 client::Error::DeadlineExceeded { connection: Some(reason) } => {
                     assert_eq!(reason, format!("{address}: {expected}"));

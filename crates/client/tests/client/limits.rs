@@ -11,19 +11,16 @@ use client::{Client, Code, Config, Error, EtcdError, Get, OpResponse, Put};
 use testkit::{Port, eventually_async};
 
 use crate::support::{
-    FaultProxy, SHORT_TIMEOUT, advance_clock, connect_to, run, single_member, start_with,
-    start_with_fast_elections, timeout_with_reason, with_fast_reconnect, with_member,
+    FaultProxy, SHORT_TIMEOUT, advance_clock, connect_fast, connect_to, run, session,
+    single_member, start_with, start_with_fast_elections, timeout_with_reason, wait_for_keys,
+    with_member,
 };
 
 #[test]
 fn every_call_respects_its_timeout() {
     run(async {
         let closed = Port::reserve();
-        let client = Client::connect(
-            with_fast_reconnect(Config::new([closed.address()])).timeout(SHORT_TIMEOUT),
-        )
-        .await;
-        let client = client.expect("a client");
+        let client = connect_fast(Config::new([closed.address()]).timeout(SHORT_TIMEOUT)).await;
         let errors = [
             Err(timeout_with_reason(&client).await),
             client.put("k", "v").await.map(drop),
@@ -159,32 +156,29 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
     run(async {
         let (mut cluster, direct) = single_member().await;
         let (proxy, client) = FaultProxy::with_client(&cluster).await;
-        let session = async || client.session().ttl(60).await.expect("a session");
-        let one = session().await;
-        let two = session().await;
-        let three = session().await;
+
+        let one = session(&client).await;
+        let two = session(&client).await;
+        let three = session(&client).await;
         let mut first = Election::new(&one, "lead");
         first.campaign("one").await.expect("campaign");
         let mut observer = first.observe();
         assert_eq!(next(&mut observer).await, "one");
         let mut lock = Mutex::new(&one, "lock");
         lock.lock().await.expect("lock");
-        let count = async |count: i64| {
-            let there = client.get("l").prefix().count_only().await.expect("get").count;
-            there == count
-        };
+
         let mut second = Election::new(&two, "lead");
         let campaign = tokio::spawn(async move {
             second.campaign("two").await.expect("campaign");
             second
         });
-        eventually_async("the second candidate's key", async || count(3).await).await;
+        wait_for_keys(&client, "l", 3).await;
         let mut waiting = Mutex::new(&two, "lock");
         let locking = tokio::spawn(async move {
             waiting.lock().await.expect("lock");
             waiting
         });
-        eventually_async("the waiter's key", async || count(4).await).await;
+        wait_for_keys(&client, "l", 4).await;
         let manager = Manager::new(&client, "service").expect("a name");
         for key in ["service/1", "service/2"] {
             manager.add_endpoint(key, Endpoint::new("host:1"), 0).await.expect("add");
@@ -194,7 +188,7 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
         // Later candidates must not overtake earlier ones.
         let later =
             tokio::spawn(async move { Election::new(&three, "lead").campaign("three").await });
-        eventually_async("the third candidate's key", async || count(5).await).await;
+        wait_for_keys(&client, "l", 5).await;
         // All watches have to begin again, and find that their history was compacted.
         proxy.drop_responses(true);
         let put = async || direct.put("x", "y").await.expect("put").header.expect("a header");
@@ -223,16 +217,14 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
 #[test]
 fn a_candidate_whose_lease_was_revoked_does_not_lead() {
     with_member(async |client| {
-        let session = async || client.session().ttl(60).await.expect("a session");
-        let one = session().await;
-        let two = session().await;
+        let one = session(&client).await;
+        let two = session(&client).await;
         let mut first = Election::new(&one, "lead");
         first.campaign("one").await.expect("campaign");
         let lease = two.lease();
         let campaign =
             tokio::spawn(async move { Election::new(&two, "lead").campaign("two").await });
-        let count = async || client.get("lead/").prefix().count_only().await.expect("get").count;
-        eventually_async("the second candidate's key", async || count().await == 2).await;
+        wait_for_keys(&client, "lead/", 2).await;
         client.lease_revoke(lease).await.expect("revoke");
         first.resign().await.expect("resign");
         let result = campaign.await.expect("a task");

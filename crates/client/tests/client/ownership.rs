@@ -2,9 +2,11 @@
 
 use client::concurrency::{Election, Mutex, RwMutex, Session};
 use client::{Client, Error};
-use testkit::{eventually_async, in_time};
+use testkit::in_time;
 
-use crate::support::{FaultProxy, LONG_TTL, count, run, session, single_member, with_member};
+use crate::support::{
+    FaultProxy, LONG_TTL, count, run, session, single_member, wait_for_keys, with_member,
+};
 
 #[derive(Clone, Copy, Debug)]
 enum Ending {
@@ -80,7 +82,7 @@ fn a_session_that_is_done_acquires_nothing_although_its_lease_lives() {
         assert_expired(Mutex::new(&session, "try").try_lock().await);
         assert_expired(RwMutex::new(&session, "write").lock().await);
         assert_expired(RwMutex::new(&session, "read").read_lock().await);
-        eventually_async("the keys to be deleted", async || count(&client, "").await == 0).await;
+        wait_for_keys(&client, "", 0).await;
     });
 }
 

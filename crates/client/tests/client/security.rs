@@ -16,9 +16,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::JoinHandle;
 
-use crate::support::{
-    SHORT_TIMEOUT, run, single_member, start, timeout_with_reason, with_fast_reconnect,
-};
+use crate::support::{SHORT_TIMEOUT, connect_fast, run, single_member, start, timeout_with_reason};
 
 /// Makes a certificate for these names. Returns the files with the certificate and its key.
 fn sign(scratch: &Scratch, authority: &Authority, names: &[&str]) -> (PathBuf, PathBuf) {
@@ -85,9 +83,8 @@ impl Drop for TlsProxy {
 
 /// Returns the reason why a client can't use this endpoint, and checks its cause.
 async fn rejection(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> String {
-    let config = with_fast_reconnect(Config::new([endpoint])).tls(tls.unwrap_or_default());
-    let client =
-        Client::connect(config.first_connection_timeout(Duration::MAX)).await.expect("a client");
+    let config = Config::new([endpoint]).tls(tls.unwrap_or_default());
+    let client = connect_fast(config.first_connection_timeout(Duration::MAX)).await;
     // The call has no timeout, so it ends only because of the reason.
     let error = client.get("k").await.expect_err("they do not go together");
     let Error::Unreachable { reason } = error else { panic!("{error:?}") };
@@ -99,8 +96,8 @@ async fn rejection(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> Strin
 /// Does the same for a reason that could be temporary, which does not end a call before its
 /// timeout.
 async fn transient_failure_reason(endpoint: &str, tls: Option<Tls>) -> String {
-    let config = with_fast_reconnect(Config::new([endpoint]));
-    let client = Client::connect(config.tls(tls.unwrap_or_default())).await.expect("a client");
+    let config = Config::new([endpoint]);
+    let client = connect_fast(config.tls(tls.unwrap_or_default())).await;
     timeout_with_reason(&client).await.to_string()
 }
 
@@ -290,9 +287,8 @@ fn certificates_are_replaced_while_the_client_lives() {
         let target = cluster.address(0);
         let trusted = write(scratch, &before.pem);
         let old = TlsProxy::new(sign(scratch, &before, &["127.0.0.1"]), None, target.clone()).await;
-        let config = with_fast_reconnect(Config::new([old.endpoint()]))
-            .tls(Tls::new().authorities(&trusted));
-        let client = Client::connect(config).await.expect("a client");
+        let client =
+            connect_fast(Config::new([old.endpoint()]).tls(Tls::new().authorities(&trusted))).await;
         client.get("k").await.expect("get");
         let new = TlsProxy::new(sign(scratch, &after, &["127.0.0.1"]), None, target).await;
         client.set_endpoints([new.endpoint()]).expect("an endpoint");

@@ -103,6 +103,10 @@ pub(crate) fn with_fast_reconnect(config: Config) -> Config {
     config.reconnect_wait(Duration::from_millis(5), Duration::from_millis(50))
 }
 
+pub(crate) async fn connect_fast(config: Config) -> Client {
+    Client::connect(with_fast_reconnect(config)).await.expect("a client")
+}
+
 pub(crate) async fn session(client: &Client) -> Session {
     client.session().ttl(60).await.expect("a session")
 }
@@ -112,6 +116,11 @@ pub(crate) async fn count(client: &Client, prefix: &str) -> i64 {
     client.get(prefix).prefix().count_only().await.expect("get").count
 }
 
+pub(crate) async fn wait_for_keys(client: &Client, prefix: &str, keys: i64) {
+    let what = format!("{keys} keys with the prefix {prefix}");
+    eventually_async(&what, async || count(client, prefix).await == keys).await;
+}
+
 /// Forwards connections to a server. They can be cut, and the server's data can be dropped.
 #[derive(Debug)]
 pub(crate) struct FaultProxy {
@@ -119,7 +128,7 @@ pub(crate) struct FaultProxy {
     shared: Arc<Shared>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     target: String,
     /// The number of connections that were accepted.
@@ -134,13 +143,7 @@ struct Shared {
 
 impl FaultProxy {
     pub(crate) async fn to(target: String) -> Self {
-        let shared = Arc::new(Shared {
-            target,
-            connections: AtomicUsize::new(0),
-            is_dropping_responses: AtomicBool::new(false),
-            forwarded_bytes: AtomicUsize::new(0),
-            dropped_bytes: AtomicUsize::new(0),
-        });
+        let shared = Arc::new(Shared { target, ..Shared::default() });
         Self { listener: Listener::start(&shared, forward).await, shared }
     }
 
@@ -151,8 +154,8 @@ impl FaultProxy {
     /// Creates a proxy to the first member, and a client that uses it.
     pub(crate) async fn with_client(cluster: &TestCluster) -> (Self, Client) {
         let proxy = Self::to(cluster.address(0)).await;
-        let config = with_fast_reconnect(patient_config(vec![proxy.endpoint()]));
-        (proxy, Client::connect(config).await.expect("a client"))
+        let client = connect_fast(patient_config(vec![proxy.endpoint()])).await;
+        (proxy, client)
     }
 
     /// The number of connections that were accepted.

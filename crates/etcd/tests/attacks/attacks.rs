@@ -10,7 +10,7 @@ use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use testkit::etcd::{Client, Server};
 use testkit::process::{Signal, signal_id};
-use testkit::{Scratch, eventually};
+use testkit::{Scratch, eventually, kv};
 
 use crate::frames::{
     ACK, Attacker, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE,
@@ -641,7 +641,7 @@ fn a_small_response_does_not_wait_for_a_large_one() {
         let (kind, _, payload) = requester.next_frame();
         received += if kind == DATA { payload.len() } else { 0 };
     }
-    let put = pb::PutRequest { key: "small".into(), ..Default::default() };
+    let put = kv::put("small", "");
     requester.send(&[call(3, "KV/Put"), message(3, &put, END_STREAM)].concat());
     // HEADERS frames need no window.
     while !matches!(requester.next_frame(), (HEADERS, 3, _)) {}

@@ -5,13 +5,14 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::etcd::{Authority, Cluster, Launch, Server, with};
-use testkit::{Host, Scratch, eventually, http, http_with};
+use testkit::{Host, Scratch, eventually, http, http_with, kv};
 
 use crate::auth::{PASSWORD, add_users, enable, login};
-use crate::support::{freeze, with_one_leader};
+use crate::support::{add_member, freeze, with_one_leader};
 
 const HOSTILE_KEY: &[u8] = b"/a/b/\n\x1b[2J\"\xff";
 const HOSTILE_TEXT: &str = r#"/a/b/\n\x1b[2J\"\xff"#;
@@ -129,7 +130,8 @@ fn reads_are_logged_on_request_with_the_name_in_the_certificate() {
         launch.flags(&["--listen-client-urls=https://127.0.0.1:0", "--access-log-reads"]).start();
     let client = authority.client(Some("ann"), "h2").connect(&server.address).expect("connected");
     client.get(b"k").expect("read");
-    let _: pb::WatchResponse = client.stream("Watch/Watch", &watch("w")).next().expect("created");
+    let _: pb::WatchResponse =
+        client.stream("Watch/Watch", &kv::watch("w", "", 0)).next().expect("created");
     drop(client);
     server.terminate();
     let expected = [
@@ -155,9 +157,7 @@ fn a_write_whose_client_has_left_or_run_out_of_time_is_logged_with_its_revision(
     write!(stream, "{head}\r\n\r\n{body}").expect("send");
     let wait_for = |predicate: &dyn Fn(&str) -> bool| {
         let is_counted = |(name, value): (String, f64)| predicate(&name) && value > 0.0;
-        eventually("a metric", || {
-            cluster.server(0).metrics().into_iter().any(is_counted).then_some(())
-        });
+        eventually("a metric", || cluster.server(0).metrics().into_iter().any(is_counted));
     };
     wait_for(&|name| name == "etcd_server_proposals_pending");
     drop(stream);
@@ -229,14 +229,13 @@ fn a_promotion_on_the_peer_port_is_logged_with_its_caller() {
     let mut cluster = Cluster::start("access-log-peer", 1, &[]);
     cluster.take(0).terminate();
     cluster.insert(0, logging(cluster.launch(0, 1, "existing"), &scratch).start());
-    let add = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
-    let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &add);
+    let added = add_member(&cluster, 0, 1, true);
     let id = added.member.expect("a member").id;
     cluster.run(1, 2);
     let url = cluster.peer_url(0);
     let promote = format!("POST /members/promote/{id}");
     let is_promoted = || http(url.trim_start_matches("http://"), &promote).0 == 200;
-    eventually("a promotion", || is_promoted().then_some(()));
+    eventually("a promotion", is_promoted);
     cluster.take(0).terminate();
     let expected =
         line("Cluster/MemberPromote", json!({"port": "peer", "member": format!("{id:x}")}));
@@ -252,9 +251,8 @@ fn callers_without_credentials_get_few_and_short_lines_and_are_counted() {
     add_users(&anonymous);
     enable(&anonymous);
     let alice = server.client().with(&login(&server, "alice"));
-    let delete = pb::DeleteRangeRequest { key: vec![0; 1100].into(), ..Default::default() };
-    let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestDeleteRange(delete)) };
-    let txn = pb::TxnRequest { success: vec![op; 3], ..Default::default() };
+    let delete = kv::delete(vec![0; 1100], "");
+    let txn = kv::txn(vec![RequestDeleteRange(delete); 3]);
     for _ in 0..300 {
         anonymous.call::<pb::TxnResponse>("KV/Txn", &txn).expect_err("refused");
     }
@@ -305,7 +303,7 @@ fn a_full_disk_under_the_access_log_is_reported_and_stops_nothing() {
     );
     server.client().put(b"k", b"2").expect("written");
     let dropped = || server.metrics()["etcd_server_access_log_dropped_lines_total"];
-    eventually("the count of lost lines", || (dropped() == 2.0).then_some(()));
+    eventually("the count of lost lines", || dropped() == 2.0);
     assert!(server.terminate().errors().iter().any(|error| error.contains("No space left")));
 }
 
@@ -316,11 +314,6 @@ fn an_access_log_that_cannot_be_opened_rejects_the_start() {
     let end = logging(Launch::new(&scratch.data()), &scratch).end();
     assert!(end.errors()[0].starts_with("cannot open the access log"), "{}", end.log());
     assert!(!scratch.data().join("member/wal").exists());
-}
-
-fn watch(key: &'static str) -> pb::WatchRequest {
-    let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
-    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
 }
 
 #[test]
@@ -341,12 +334,13 @@ fn the_busy_endpoint_ranks_keys_prefixes_and_clients_and_counts_watchers_and_lea
         let put = |number| {
             let key = format!("/leased/{batch}-{number}").into();
             let put = pb::PutRequest { key, lease: 1 + batch % 2, ..Default::default() };
-            pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+            RequestPut(put)
         };
-        let txn = pb::TxnRequest { success: (0..100).map(put).collect(), ..Default::default() };
+        let txn = kv::txn((0..100).map(put));
         let _: pb::TxnResponse = client.call("KV/Txn", &txn).expect("written");
     }
-    let mut streams = ["/w/x/1", "/w/x/2"].map(|key| client.stream("Watch/Watch", &watch(key)));
+    let mut streams =
+        ["/w/x/1", "/w/x/2"].map(|key| client.stream("Watch/Watch", &kv::watch(key, "", 0)));
     streams
         .iter_mut()
         .for_each(|stream| drop(stream.next::<pb::WatchResponse>().expect("created")));

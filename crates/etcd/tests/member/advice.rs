@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use api::etcdserverpb as pb;
 use serde_json::Value;
 use testkit::etcd::{Cluster, Launch, THREADS_VARIABLE};
 use testkit::{End, Scratch};
 
-use crate::support::NO_ELECTIONS;
+use crate::support::{NO_ELECTIONS, add_member, assert_contains, configure};
 
 const MISMATCH: &str = "request sent was ignored by remote peer due to cluster ID mismatch";
 
@@ -90,8 +89,7 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
     assert_advice(&until_mismatch(|| cluster.launch(1, 2, "new")), MISMATCH, "etcdctl member add");
     remove_data();
 
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
-    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    add_member(&cluster, 0, 1, true);
     let end = cluster.launch(1, 3, "existing").end();
     let message = "--initial-cluster does not list the members of the running cluster";
     assert_eq!(lines(&end, message).len(), 1, "{}", end.log());
@@ -161,11 +159,7 @@ fn settings_that_have_no_effect_are_named() {
     let end = Launch::new(&scratch.data()).env("ETCD_ENABLE_V2", "true").start().terminate();
     assert_advice(&end, "unrecognized environment variable", "the v2 API is gone");
 
-    let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
-    fs::write(scratch.join("etcd.yml"), format!("{urls}\nquota-backend-byte: 1\n"))
-        .expect("a file");
-    let launch =
-        Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).env("ETCD_VERSION", "3");
+    let launch = configure(&scratch, "quota-backend-byte: 1").env("ETCD_VERSION", "3");
     // The server would inherit this one, and name it.
     let launch = launch.env(THREADS_VARIABLE, "");
     let end = launch.start().terminate();
@@ -178,10 +172,7 @@ fn settings_that_have_no_effect_are_named() {
     let launch =
         launch.flags(&["--self-heal", "--discovery-password=hunter2"]).env("ETCD_NAME", "a");
     let log = launch.start().terminate().log();
-    assert!(
-        log.contains("these are ignored: ETCD_NAME, --discovery-password, --self-heal;"),
-        "{log}"
-    );
+    assert_contains(&log, "these are ignored: ETCD_NAME, --discovery-password, --self-heal;");
     assert!(!log.contains("hunter2"), "{log}");
 }
 

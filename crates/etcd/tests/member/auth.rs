@@ -8,7 +8,7 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use testkit::etcd::{Authority, Client, Cluster, Failure, Launch, Server, with};
 use testkit::{Scratch, eventually, http};
 
-use crate::support::{NO_HEALTH_CHECK, add_learner, with_one_leader};
+use crate::support::{NO_HEALTH_CHECK, add_learner, change_alarm, with_one_leader};
 
 pub(crate) const PASSWORD: &str = "correct-horse-battery-staple";
 /// Passwords are hashed quickly, and everything that can be logged is logged.
@@ -207,13 +207,10 @@ fn an_alarm_does_not_bypass_permissions() {
     enable(&server.client());
     let root = server.client().with(&login(&server, "root"));
     let alice = server.client().with(&login(&server, "alice"));
-    let alarm = |action: AlarmAction, alarm: pb::AlarmType| {
-        let request = pb::AlarmRequest { action: action.into(), member_id: 7, alarm: alarm.into() };
-        let _: pb::AlarmResponse = root.call("Maintenance/Alarm", &request).expect("root");
-    };
+
     for kind in [pb::AlarmType::Nospace, pb::AlarmType::Corrupt] {
         for action in [AlarmAction::Activate, AlarmAction::Deactivate] {
-            alarm(action, kind);
+            change_alarm(&root, action, 7, kind);
             assert_eq!(alice.get(b"secret"), Err(denied()), "{kind:?} {action:?}");
             assert_eq!(server.client().get(b"a"), Err(no_user()), "{kind:?} {action:?}");
         }

@@ -1,11 +1,13 @@
 //! Tests automatic space reclamation in a full database.
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::RequestPut;
 use testkit::etcd::{Client, Cluster, Failure, Launch};
-use testkit::{Scratch, eventually};
+use testkit::{Scratch, eventually, kv};
 
 use crate::live_settings::set;
 use crate::space::{on_small_disk, with_small_disk};
+use crate::support::compact;
 
 pub(crate) fn no_space() -> Failure {
     Failure::Status(8, "etcdserver: mvcc: database space exceeded".to_owned())
@@ -29,16 +31,14 @@ fn the_alarm_ends_when_the_last_member_has_freed_its_database() {
     fill(&client, 20_000, |number| format!("k{}", number % 10));
     for number in 0..3 {
         let other = cluster.server(number).client();
-        eventually("an alarm", || {
-            (other.put(b"k", &[0; 1 << 20]).is_err() && alarms() > number).then_some(())
-        });
+        eventually("an alarm", || other.put(b"k", &[0; 1 << 20]).is_err() && alarms() > number);
     }
-    eventually("three alarms", || (alarms() == 3).then_some(()));
+    eventually("three alarms", || alarms() == 3);
     let keys = eventually("the keys", || client.all().ok());
     for number in 0..3 {
         assert_eq!(client.put(b"k", b""), Err(no_space()));
         set(cluster.server(number), &serde_json::json!({"auto-free-retention": "1s"}));
-        eventually("one alarm less", || (alarms() == 2 - number).then_some(()));
+        eventually("one alarm less", || alarms() == 2 - number);
     }
     assert_eq!(eventually("the keys", || client.all().ok()), keys);
     cluster.put(0, "again");
@@ -54,7 +54,7 @@ fn current_keys_stay_and_the_log_names_their_prefix() {
     let count = fill(&client, 20_000, key);
     server.wait_for_text(r#""prefixes":"/registry/events/ grew by"#);
     let compacted = || server.metrics()["etcd_debugging_mvcc_compact_revision"];
-    eventually("a compaction", || (compacted() >= count as f64).then_some(()));
+    eventually("a compaction", || compacted() >= count as f64);
     assert!(client.all().expect("the keys").1.len() >= count);
     for number in 0..count {
         client.delete(key(number).as_bytes()).expect("a deletion");
@@ -100,9 +100,8 @@ fn rejected_writes_take_no_space() {
     let client = server.client();
     assert_eq!(fill_disk(&client).1, no_space());
     let index = client.status().raft_index;
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-    let request = Some(pb::request_op::Request::RequestPut(put));
-    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    let put = kv::put("k", "");
+    let txn = kv::txn([RequestPut(put)]);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
     for _ in 0..20 {
         assert_eq!(client.put(b"k", b"v"), Err(no_space()));
@@ -173,10 +172,10 @@ fn one_full_disk_stops_writes_only_while_the_quorum_needs_it() {
         let leader = cluster.leader();
         let client = cluster.server(leader).client();
         let moves = || client.call::<pb::MoveLeaderResponse>("Maintenance/MoveLeader", &request);
-        (leader == 0 || moves().is_ok()).then_some(())
+        leader == 0 || moves().is_ok()
     });
     cluster.server_mut(0).wait_for_text("is short of disk space");
-    eventually("another leader", || (cluster.leader() != 0).then_some(()));
+    eventually("another leader", || cluster.leader() != 0);
     let client = cluster.server(1).client();
     cluster.put(1, "k");
     for _ in 0..150 {
@@ -184,10 +183,10 @@ fn one_full_disk_stops_writes_only_while_the_quorum_needs_it() {
     }
 
     cluster.stop(2);
-    eventually("the alarm", || (client.put(b"k", b"v") == Err(no_space())).then_some(()));
+    eventually("the alarm", || client.put(b"k", b"v") == Err(no_space()));
     cluster.server_mut(1).wait_for_text("database space exceeded: the disk of n0 is full");
     let is_full = || cluster.server(0).metrics()["etcd_server_auto_free_disk_full"] == 1.0;
-    eventually("the gauge of the full disk", || is_full().then_some(()));
+    eventually("the gauge of the full disk", is_full);
     eventually("a deletion", || client.delete(b"k").ok());
     cluster.restart(2);
     cluster.put(1, "again");
@@ -217,8 +216,7 @@ fn a_snapshot_file_without_space_does_not_hold_up_the_wal() {
     client.put(b"k", &vec![b'v'; 500_000]).expect("a put");
     commit().expect("a commit");
     let revision = client.put(b"k", b"v").expect("a put");
-    let compaction = pb::CompactionRequest { revision, physical: true };
-    client.call::<pb::CompactionResponse>("KV/Compact", &compaction).expect("a compaction");
+    compact(&client, revision, true);
 
     let ballast = format!("/proc/{}/root{}/ballast", server.pid(), scratch.data().display());
     let mut file = std::fs::File::create(ballast).expect("a file");

@@ -1,13 +1,13 @@
 //! A learner that joins by a snapshot, and is held up while the leader fills several WAL segments.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
 use api::etcdserverpb as pb;
 use testkit::etcd::{Client, Launch, Server};
-use testkit::{PATIENCE, Port, Scratch, eventually};
+use testkit::{PATIENCE, Port, Scratch, eventually, listen};
 
 use crate::space::on_small_disk;
 
@@ -27,18 +27,15 @@ struct GateState {
 impl Gate {
     /// Returns a URL that leads to `port`.
     fn relay_to(&self, port: &Port) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let url = format!("http://{}", listener.local_addr().expect("an address"));
         let gate = self.clone();
         let target = port.address();
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let Ok(server) = TcpStream::connect(&target) else { continue };
-                let gate = gate.clone();
-                thread::spawn(move || gate.relay(&client, &server));
-            }
+        let address = listen(move |client| {
+            let server = TcpStream::connect(&target)?;
+            let gate = gate.clone();
+            thread::spawn(move || gate.relay(&client, &server));
+            Ok(())
         });
-        url
+        format!("http://{address}")
     }
 
     fn relay(&self, client: &TcpStream, server: &TcpStream) {
@@ -90,7 +87,7 @@ fn fill_wal(server: &Server, megabytes: usize) {
     for _ in 0..megabytes {
         client.call::<pb::PutResponse>("KV/Put", &put).expect_err("an unknown lease");
     }
-    eventually("the writes", || (written() - before >= megabytes * MB).then_some(()));
+    eventually("the writes", || written() - before >= megabytes * MB);
 }
 
 /// Runs `meanwhile` between the learner's snapshot and its first acknowledgement, and waits until
@@ -131,9 +128,7 @@ fn join(leader: Launch, meanwhile: impl FnOnce(&mut Server)) -> (Server, usize) 
     learner.wait_for_text("serving client traffic");
     let last = client.status().raft_applied_index;
     let learner_client = Client::connect(&client_port.address());
-    eventually("the learner to catch up", || {
-        (learner_client.status().raft_applied_index >= last).then_some(())
-    });
+    eventually("the learner to catch up", || learner_client.status().raft_applied_index >= last);
     let snapshots = gate.state().snapshots;
     (leader, snapshots)
 }
@@ -146,7 +141,7 @@ fn one_snapshot_is_enough_while_the_disk_has_space() {
     eventually("the WAL to be purged", || {
         let files = std::fs::read_dir(scratch.data().join("member/wal")).expect("a WAL").flatten();
         let segments = files.filter(|file| file.file_name().to_string_lossy().ends_with(".wal"));
-        (segments.count() <= 2).then_some(())
+        segments.count() <= 2
     });
 }
 

@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use testkit::etcd::Cluster;
 
-use crate::support::{NO_HEALTH_CHECK, add_learner};
+use crate::support::{NO_HEALTH_CHECK, add_learner, assert_contains};
 
 #[test]
 fn a_start_without_a_quorum_says_what_it_waits_for() {
@@ -41,8 +41,5 @@ fn a_new_member_with_the_name_of_another_gets_advice() {
         format!("{first}={},{duplicate_name}={},{duplicate_name}={}", urls[0], urls[1], urls[2]);
     let flags = ["--name", &duplicate_name, "--initial-cluster", &list];
     let log = cluster.launch(2, 3, "existing").flags(&flags).end().log();
-    assert!(
-        log.contains(&format!(r#"already has this member's name","name":"{duplicate_name}""#)),
-        "{log}"
-    );
+    assert_contains(&log, &format!(r#"already has this member's name","name":"{duplicate_name}""#));
 }

@@ -8,9 +8,10 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use pb::compare::{CompareTarget, TargetUnion};
 use pb::request_op::Request;
-use pb::watch_request::RequestUnion;
 use testkit::etcd::{Client, Failure, Launch, Server, refused};
-use testkit::{Scratch, eventually};
+use testkit::{Scratch, eventually, kv};
+
+use crate::support::compact;
 
 const CORRUPTED_PAGES_METRIC: &str = "etcd_server_scrub_damaged_pages";
 
@@ -73,11 +74,7 @@ fn compare(client: &Client, otherwise: Request) -> Result<pb::TxnResponse, Failu
 
 /// The first response after `created`, of a watcher of all keys.
 fn watch(client: &Client, start_revision: i64) -> Result<pb::WatchResponse, Failure> {
-    let key = "0".into();
-    let range_end = "9".into();
-    let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut stream = client.stream("Watch/Watch", &request);
+    let mut stream = client.stream("Watch/Watch", &kv::watch("0", "9", start_revision));
     assert!(stream.next::<pb::WatchResponse>()?.created);
     stream.next()
 }
@@ -94,7 +91,7 @@ fn reads_that_meet_corruption_fail_and_all_others_go_on() {
     assert_eq!(client.get(b"20"), Err(unavailable()));
     assert_eq!(client.all().map(drop), Err(unavailable()));
     assert!(client.status().errors[0].contains("damage"));
-    let read = Request::RequestRange(pb::RangeRequest { key: "00".into(), ..Default::default() });
+    let read = Request::RequestRange(kv::range("00", ""));
     assert_eq!(compare(&client, read), Err(unavailable()));
     assert_eq!(watch(&client, 2), Err(unavailable()));
     let hash =
@@ -110,9 +107,7 @@ fn reads_that_meet_corruption_fail_and_all_others_go_on() {
     assert_eq!(client.get(b"00"), Ok(Some(value(0).into())));
     client.put(b"20", b"new").expect("a put that reads no row");
     assert_eq!(client.get(b"20"), Ok(Some("new".into())));
-    eventually("the damage in the metrics", || {
-        (server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0).then_some(())
-    });
+    eventually("the damage in the metrics", || server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0);
 }
 
 #[test]
@@ -121,11 +116,8 @@ fn a_compaction_waits_at_corruption_and_the_member_goes_on() {
     let server = filled(&Launch::new(&scratch.data()));
     let client = server.client();
     flip(&scratch);
-    let request = pb::CompactionRequest { revision: 41, physical: false };
-    let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("accepted");
-    eventually("the compaction at the damage", || {
-        (server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0).then_some(())
-    });
+    compact(&client, 41, false);
+    eventually("the compaction at the damage", || server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0);
     client.put(b"00", b"new").expect("a put");
     assert_eq!(client.get(b"39"), Ok(Some(value(39).into())));
     assert_eq!(server.terminate().status.code(), None, "it ends by the signal");
@@ -136,7 +128,7 @@ fn apply_stops_at_corruption_instead_of_taking_the_other_branch() {
     let scratch = Scratch::new("flipped-compare");
     let server = filled(&Launch::new(&scratch.data()));
     flip(&scratch);
-    let write = Request::RequestPut(pb::PutRequest { key: "wrong".into(), ..Default::default() });
+    let write = Request::RequestPut(kv::put("wrong", ""));
     compare(&server.client(), write).expect_err("no answer");
     let end = server.wait();
     assert!(!end.status.success() && end.log().contains("etcdutl verify"), "{}", end.log());
@@ -148,13 +140,11 @@ fn the_scrub_finds_corruption_that_no_one_reads_and_the_member_does_not_start_on
     let launch = Launch::new(&scratch.data()).flags(&["--scrub-interval=1s"]);
     let mut server = filled(&launch);
     let last_pass = || server.metrics()["etcd_server_scrub_last_pass_timestamp_seconds"];
-    eventually("a pass", || (last_pass() > 0.0).then_some(()));
+    eventually("a pass", || last_pass() > 0.0);
     assert_eq!(server.metrics()[CORRUPTED_PAGES_METRIC], 0.0);
     flip(&scratch);
     server.wait_for("scrub: found a damaged page");
-    eventually("the damage in the metrics", || {
-        (server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0).then_some(())
-    });
+    eventually("the damage in the metrics", || server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0);
     let log = server.terminate().log();
     assert!(log.contains("\"rows\":\"the revisions "), "{log}");
     let reason = refused(&launch.end());

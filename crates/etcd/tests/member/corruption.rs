@@ -5,13 +5,14 @@ use std::path::Path;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::alarm_request::AlarmAction::Deactivate;
 use api::mvccpb::KeyValue;
 use platform::OsDisk;
 use prost::Message as _;
 use testkit::etcd::{Cluster, Failure};
 use testkit::eventually;
 
-use crate::support::with_one_leader;
+use crate::support::{change_alarm, compact, with_one_leader};
 
 pub(crate) const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 const COMPACTIONS: [&str; 2] =
@@ -68,7 +69,7 @@ pub(crate) fn alarms(cluster: &Cluster, through: usize) -> Vec<(u64, i32)> {
 /// Checks that all members know of the alarm and refuse to write.
 fn corrupt(cluster: &Cluster, id: u64) {
     for through in 0..3 {
-        eventually("alarm", || (alarms(cluster, through) == [(id, CORRUPT)]).then_some(()));
+        eventually("alarm", || alarms(cluster, through) == [(id, CORRUPT)]);
         let client = cluster.server(through).client();
         let rejected = Failure::Status(15, "etcdserver: corrupt cluster".to_owned());
         assert_eq!(client.put(b"k", b"v"), Err(rejected));
@@ -141,15 +142,10 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
             cluster.make_leader(altered);
         }
         corrupt(&cluster, id);
-        let request = pb::AlarmRequest {
-            action: AlarmAction::Deactivate.into(),
-            member_id: id,
-            alarm: CORRUPT,
-        };
         // The next check finds the same difference, and the leader raises the alarm again.
         let client = cluster.server(altered).client();
-        let _: pb::AlarmResponse = client.call("Maintenance/Alarm", &request).expect("ended");
-        eventually("second alarm", || (alarms(&cluster, 0) == [(id, CORRUPT)]).then_some(()));
+        change_alarm(&client, Deactivate, id, pb::AlarmType::Corrupt);
+        eventually("second alarm", || alarms(&cluster, 0) == [(id, CORRUPT)]);
         let leader = cluster.leader();
         for message in ["starting compact hash check", "Detected compaction hash mismatch"] {
             cluster.server_mut(leader).wait_for(message);
@@ -168,8 +164,7 @@ fn equal_members_are_found_equal() {
         let key = format!("k{}", number % 7);
         revision = client.put(key.as_bytes(), b"v").expect("a write");
         if number % 20 == 19 {
-            let request = pb::CompactionRequest { revision: revision - 5, physical: false };
-            let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("compacted");
+            compact(&client, revision - 5, false);
         }
     }
     let request = pb::CompactionRequest { revision, physical: true };

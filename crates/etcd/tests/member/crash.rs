@@ -8,8 +8,10 @@ use std::time::Instant;
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use testkit::Scratch;
 use testkit::etcd::{Client, Launch};
+use testkit::{Scratch, kv};
+
+use crate::support::compact;
 
 const WRITERS: usize = 6;
 const ROUNDS: usize = 4;
@@ -115,7 +117,7 @@ fn a_watch_goes_on_after_a_restart_where_it_ended() {
     let client = server.client();
     let first = client.put(b"k", b"0").expect("put");
     let mut seen = Vec::new();
-    let mut events = client.stream("Watch/Watch", &watch(first));
+    let mut events = client.stream("Watch/Watch", &kv::watch("k", "", first));
     let created: pb::WatchResponse = events.next().expect("created");
     assert!(created.created);
     let writer = server.client();
@@ -133,23 +135,12 @@ fn a_watch_goes_on_after_a_restart_where_it_ended() {
     let server = Launch::at(&scratch.data(), &address).start();
     let client = server.client();
     client.put(b"k", b"3").expect("put");
-    let mut events = client.stream("Watch/Watch", &watch(first + seen.len() as i64));
+    let mut events = client.stream("Watch/Watch", &kv::watch("k", "", first + seen.len() as i64));
     while seen.len() < 4 {
         let response: pb::WatchResponse = events.next().expect("events");
         seen.extend(response.events.into_iter().map(value));
     }
     assert_eq!(seen, ["0", "1", "2", "3"]);
-}
-
-fn watch(start_revision: i64) -> pb::WatchRequest {
-    let request = pb::WatchCreateRequest {
-        key: Bytes::from_static(b"k"),
-        start_revision,
-        ..Default::default()
-    };
-    pb::WatchRequest {
-        request_union: Some(pb::watch_request::RequestUnion::CreateRequest(request)),
-    }
 }
 
 fn value(event: api::mvccpb::Event) -> String {
@@ -168,8 +159,7 @@ fn leases_and_compaction_survive_a_kill() {
     let put = pb::PutRequest { key: Bytes::from_static(b"k"), lease: 7, ..Default::default() };
     client.call::<pb::PutResponse>("KV/Put", &put).expect("put");
     let revision = client.put(b"other", b"1").expect("put");
-    let compact = pb::CompactionRequest { revision, physical: false };
-    client.call::<pb::CompactionResponse>("KV/Compact", &compact).expect("compact");
+    compact(&client, revision, false);
     server.kill();
 
     let server = launch.start();
@@ -181,11 +171,7 @@ fn leases_and_compaction_survive_a_kill() {
     // The time to live is rounded down.
     let least = 599 - before_grant.elapsed().as_secs().cast_signed();
     assert!((least..=600).contains(&lease.ttl), "{} is not from {least} to 600", lease.ttl);
-    let old = pb::RangeRequest {
-        key: Bytes::from_static(b"k"),
-        revision: revision - 1,
-        ..Default::default()
-    };
+    let old = pb::RangeRequest { revision: revision - 1, ..kv::range("k", "") };
     let failure = client.call::<pb::RangeResponse>("KV/Range", &old).expect_err("compacted");
     let text = "etcdserver: mvcc: required revision has been compacted".to_owned();
     assert_eq!(failure, testkit::etcd::Failure::Status(11, text));

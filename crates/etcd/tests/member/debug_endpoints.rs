@@ -7,12 +7,12 @@ use std::sync::mpsc;
 use api::etcdserverpb as pb;
 use rpc::DebugEndpoints;
 use rustix::process::Signal;
-use server::{Config, Member, MemberNotice, Url};
+use server::{Member, MemberNotice};
 use testkit::etcd::{Authority, Cluster, Launch, with};
 use testkit::{Host, PATIENCE, Scratch, http, http_with};
 
 use crate::auth::{add_users, enable, login};
-use crate::support::with_timeout;
+use crate::support::{add_member, configure, with_timeout};
 
 const ENDPOINTS: [&str; 3] = ["/debug/busy", "/debug/settings", "/debug/self-heal"];
 const POST: &str = "POST /debug/settings";
@@ -55,14 +55,9 @@ fn a_client_port_without_the_gateway_serves_applications_but_no_web_pages() {
 #[test]
 fn without_the_endpoints_a_member_responds_as_etcd_and_still_reloads() {
     let scratch = Scratch::new("pages-off");
-    let write = |more: &str| {
-        let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
-        let text = format!("{urls}\nenable-debug-pages: {more}\n");
-        std::fs::write(scratch.join("etcd.yml"), text).expect("a file");
-    };
-    write("false");
-    let mut server = Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).start();
-    write("true\nquota-backend-bytes: 6000000");
+
+    let mut server = configure(&scratch, "enable-debug-pages: false").start();
+    configure(&scratch, "enable-debug-pages: true\nquota-backend-bytes: 6000000");
     server.send(Signal::HUP);
     server.wait_for("a setting in the configuration file has changed, and needs a restart");
     assert_eq!(server.client().status().db_size_quota, 6_000_000);
@@ -137,8 +132,7 @@ fn rights_count_as_they_are_when_the_request_is_complete() {
 #[test]
 fn a_client_of_a_learner_cannot_lower_its_quota() {
     let mut cluster = Cluster::start("pages-learner", 1, &[]);
-    let add = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
-    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &add);
+    add_member(&cluster, 0, 1, true);
     cluster.run(1, 2);
     let learner = &cluster.server(1).address;
     assert_eq!(status(learner, ""), 200);
@@ -155,14 +149,7 @@ fn an_embedded_member_rejects_changes_that_nobody_handles() {
 
 fn check_embedded_member() {
     let scratch = Scratch::new("pages-embedded");
-    let any_port = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
-    let config = Config {
-        data_dir: scratch.data(),
-        listen_client_urls: any_port(),
-        listen_peer_urls: any_port(),
-        unsafe_no_fsync: true,
-        ..Config::default()
-    };
+    let config = crate::embedded::config(&scratch);
     let (sender, notices) = mpsc::channel();
     let notify = move |notice| sender.send(notice).unwrap_or_default();
     let statuses_of = |member: Member| {

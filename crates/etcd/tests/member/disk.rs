@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
+use platform::{Disk as _, OsDisk};
 use testkit::etcd::{Client, Launch, Outcome};
 use testkit::{End, Scratch, copy_dir};
 
@@ -408,12 +409,8 @@ fn with_snapshots(scratch: &Scratch) -> (WriteHistory, Vec<String>) {
 
 /// The names of the snapshot files, the newest last.
 fn snapshots(scratch: &Scratch) -> Vec<String> {
-    let mut snaps: Vec<String> = fs::read_dir(scratch.data().join("member/snap"))
-        .expect("list")
-        .map(|entry| entry.expect("list").file_name().into_string().expect("UTF-8"))
-        .filter(|name| name.ends_with(".snap"))
-        .collect();
-    snaps.sort();
+    let mut snaps = OsDisk.list(&scratch.data().join("member/snap")).expect("list");
+    snaps.retain(|name| name.ends_with(".snap"));
     snaps
 }
 

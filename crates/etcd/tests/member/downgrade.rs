@@ -6,7 +6,7 @@ use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable
 use testkit::etcd::{Cluster, Failure, Launch, Server, refused};
 use testkit::{Scratch, eventually};
 
-use crate::support::{NO_ELECTIONS, NO_SLOW_TRANSFER, with_one_leader};
+use crate::support::{NO_ELECTIONS, NO_SLOW_TRANSFER, add_member, with_one_leader};
 
 /// The cluster version in the response, or the code and message of the error.
 fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
@@ -28,9 +28,7 @@ fn downgrade_through(cluster: &Cluster, number: usize, action: DowngradeAction) 
 fn wait_for_version(cluster: &Cluster, version: &str) {
     let versions = format!("\"etcdcluster\":\"{version}\",\"storage\":\"{version}\"");
     for number in cluster.running() {
-        eventually(&versions, || {
-            cluster.server(number).page("/version").contains(&versions).then_some(())
-        });
+        eventually(&versions, || cluster.server(number).page("/version").contains(&versions));
     }
 }
 
@@ -101,7 +99,7 @@ fn the_version_follows_the_limit_up_but_not_down() {
         let server = launch(limit).start();
         let page =
             format!(r#"{{"etcdserver":"3.7.5","etcdcluster":"{version}","storage":"{version}"}}"#);
-        eventually(&page, || (server.page("/version") == page).then_some(()));
+        eventually(&page, || server.page("/version") == page);
         server.terminate();
     }
     let server = launch("3.5").start();
@@ -124,8 +122,7 @@ fn a_member_that_joins_during_a_downgrade_names_it() {
     let cluster = Cluster::start("downgrade-join", 1, &[]);
     wait_for_version(&cluster, "3.7.0");
     downgrade_through(&cluster, 0, Enable);
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
-    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    add_member(&cluster, 0, 1, true);
     let end = cluster.launch(1, 2, "existing").end();
     assert!(end.log().contains("a downgrade is enabled"), "{}", end.log());
 }

@@ -4,11 +4,10 @@ use std::env;
 use std::process::Command;
 
 use api::etcdserverpb as pb;
-use bytes::Bytes;
 use platform::{Disk, File, Open, OsDisk};
 use server::{Config, Member, Url};
 use testkit::etcd::Client;
-use testkit::{PATIENCE, Scratch, eventually, must, process};
+use testkit::{PATIENCE, Scratch, eventually, kv, must, process};
 
 /// Is set in the process that runs only this test.
 const ALONE: &str = "TEST_RUNS_ALONE";
@@ -34,11 +33,11 @@ fn an_application_changes_a_setting_of_its_member() {
     let wanted = Config { quota_backend_bytes: 1 << 30, ..config };
     member.reconfigurer().reconfigure(&wanted).expect("a changeable setting");
     let client = Client::connect(&member.client_addresses()[0]);
-    eventually("the new quota", || (client.status().db_size_quota == 1 << 30).then_some(()));
+    eventually("the new quota", || client.status().db_size_quota == 1 << 30);
     member.stop();
 }
 
-fn config(scratch: &Scratch) -> Config {
+pub(crate) fn config(scratch: &Scratch) -> Config {
     let url = |text: &str| vec![Url::parse(text).expect("a URL")];
     Config {
         data_dir: scratch.data(),
@@ -59,11 +58,7 @@ fn restart_repeatedly() {
         for number in 0..20 {
             client.put(format!("k{number}").as_bytes(), &value).expect("a put");
         }
-        let all = pb::RangeRequest {
-            key: Bytes::from_static(b"k"),
-            range_end: Bytes::from_static(b"l"),
-            ..Default::default()
-        };
+        let all = kv::range("k", "l");
         // Both responses are larger than what a socket buffers, and the client does not read them.
         let range = client.stream("KV/Range", &all);
         let snapshot = client.stream("Maintenance/Snapshot", &pb::SnapshotRequest {});

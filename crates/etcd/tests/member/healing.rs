@@ -11,6 +11,7 @@ use testkit::etcd::{Cluster, Server, refused};
 use testkit::eventually;
 
 use crate::corruption::{CORRUPT, alarms, alter};
+use crate::support::add_member;
 
 const FLAGS: [&str; 4] = [
     "--self-heal",
@@ -67,7 +68,7 @@ fn a_member_with_other_data_is_repaired_and_its_alarm_ends() {
     let _: pb::AlarmResponse =
         eventually("alarm", || cluster.server(0).client().call("Maintenance/Alarm", &request).ok());
     cluster.run(2, 3);
-    eventually("end of the alarm", || alarms(&cluster, 2).is_empty().then_some(()));
+    eventually("end of the alarm", || alarms(&cluster, 2).is_empty());
     assert_copied(&cluster, 2, old, 1);
     assert!(cluster.data(2).join("member/damaged/snap/db").exists());
     assert_logged(cluster.take(2), "its hash differs from that of a majority");
@@ -123,16 +124,12 @@ fn learners_are_promoted_and_an_emptied_single_initial_member_finds_them() {
         Cluster::start("heal-grown", 1, &[FLAGS[0], FLAGS[1], "--strict-reconfig-check=false"]);
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
     for number in 1..3 {
-        let request =
-            pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
-        let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+        let added = add_member(&cluster, 0, number, true);
         // A new member may query any other, so all must know of it.
         (0..number).for_each(|other| drop(cluster.list(other)));
         cluster.run(number, number + 1);
         assert_eq!(cluster.id(number), added.member.expect("a member").id);
-        eventually("promotion", || {
-            (!cluster.server(number).client().status().is_learner).then_some(())
-        });
+        eventually("promotion", || !cluster.server(number).client().status().is_learner);
     }
     assert_eq!(cluster.agree(), KEYS);
     let old = cluster.id(0);

@@ -12,6 +12,7 @@ use testkit::{copy_dir, eventually};
 
 use crate::corruption::alter;
 use crate::healing::{KEYS, assert_copied, assert_logged, assert_replaced, empty, filled};
+use crate::support::add_member;
 
 const ALARM: &str = "self-heal: this member needs an operator";
 const OTHER_HISTORY: &str = "this member has data that the other members lack";
@@ -99,8 +100,7 @@ fn a_volume_that_returns_between_removal_and_addition_heals_too() {
     let mut cluster = filled("heal-vacancy", 3);
     let old = cluster.id(2);
     // This learner fills the only learner slot, so the others reject the successor.
-    let add = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
-    let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &add);
+    let added = add_member(&cluster, 0, 3, true);
     unmount(&mut cluster, 2);
     let mut emptied = cluster.launch(2, 3, "new").flags(&["--max-learners=2"]).start_waiting();
     emptied.wait_for_text("proposed to add the learner");
@@ -183,9 +183,7 @@ fn a_corrupted_member_stays_while_the_quorum_needs_it_and_does_not_force_a_clust
     cluster.take(0).terminate();
     cluster.insert(0, cluster.launch(0, 1, "new").flags(&["--force-new-cluster"]).start());
     for number in 1..3 {
-        let request =
-            pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: false };
-        let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+        add_member(&cluster, 0, number, false);
         (1..number).for_each(|other| drop(cluster.list(other)));
         cluster.run(number, number + 1);
     }

@@ -65,7 +65,7 @@ fn a_repair_source_serves_records_that_its_file_does_not_have_yet() {
         other => Some(other),
     });
     assert_eq!(read, Ok(Some(value(20).into())));
-    eventually("the count", || (repairs(cluster.server(0), "page") == 1.0).then_some(()));
+    eventually("the count", || repairs(cluster.server(0), "page") == 1.0);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn running_members_repair_each_other_and_go_on_serving() {
                 other => Some(other),
             });
         assert_eq!(read, Ok(Some(value(key).into())));
-        eventually("the count", || (repairs(cluster.server(number), "page") == 1.0).then_some(()));
+        eventually("the count", || repairs(cluster.server(number), "page") == 1.0);
     }
     assert_intact(&cluster, ids);
 }
@@ -124,9 +124,7 @@ fn what_records_cannot_repair_is_copied() {
         assert_intact(&cluster, ids);
         assert_eq!(repairs(cluster.server(2), "database"), f64::from(copies));
         let confirmed_checks = r#"etcd_server_self_heal_audits_total{verdict="confirmed"}"#;
-        eventually("an audit", || {
-            (cluster.server(2).metrics()[confirmed_checks] > 0.0).then_some(())
-        });
+        eventually("an audit", || cluster.server(2).metrics()[confirmed_checks] > 0.0);
     }
 }
 
@@ -216,6 +214,6 @@ fn in_a_tie_a_voter_that_lags_gets_no_snapshot() {
     // A hash check decides whether the snapshot may be sent.
     let disputes = || leader.metrics()[r#"etcd_server_self_heal_audits_total{verdict="disputed"}"#];
     let before = disputes();
-    eventually("further audits", || (disputes() >= before + 2.0).then_some(()));
+    eventually("further audits", || disputes() >= before + 2.0);
     assert!(!lagging.quit().log().contains("receiving database snapshot"));
 }

@@ -109,7 +109,7 @@ fn an_alarm_shows_in_the_status_and_leaves_the_health_checks_alone() {
         [1.0, 1.0, 0.0]
     );
     for path in ["/health", "/livez", "/readyz"] {
-        eventually(path, || (http(&server.address, &format!("GET {path}")).0 == 200).then_some(()));
+        eventually(path, || http(&server.address, &format!("GET {path}")).0 == 200);
     }
     assert!(page(server)["alarm"].is_string());
     assert_eq!(page(cluster.server(0))["alarm"], Value::Null);

@@ -9,6 +9,7 @@ use testkit::Scratch;
 use testkit::etcd::{Launch, refused};
 
 use crate::checksums::{fill, flip_value, unavailable, value};
+use crate::support::assert_contains;
 
 const LOADED: &str = "loaded the index cache";
 const SCANNING: &str = "scanning the database";
@@ -21,8 +22,7 @@ fn cache_path(data: &Path) -> PathBuf {
 fn fill_and_stop(launch: &Launch) {
     let server = launch.start();
     fill(&server.client());
-    let log = server.terminate().log();
-    assert!(log.contains("saved the index cache"), "{log}");
+    assert_contains(&server.terminate().log(), "saved the index cache");
 }
 
 #[test]

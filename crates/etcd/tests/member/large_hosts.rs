@@ -200,5 +200,5 @@ fn a_quiet_proxy_returns_the_memory_of_a_burst() {
     let peak = kib();
     drop(streams);
     drop(client);
-    eventually("less memory", || (kib() < before.midpoint(peak)).then_some(()));
+    eventually("less memory", || kib() < before.midpoint(peak));
 }

@@ -40,6 +40,6 @@ fn the_member_with_the_highest_priority_comes_to_lead() {
         cluster.stop(preferred);
         let launch = cluster.launch(preferred, 3, "existing").flags(&["--leader-priority=7"]);
         cluster.insert(preferred, launch.start());
-        eventually("the favorite leads", || (cluster.leader() == preferred).then_some(()));
+        eventually("the favorite leads", || cluster.leader() == preferred);
     }
 }

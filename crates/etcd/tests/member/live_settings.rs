@@ -11,6 +11,7 @@ use testkit::etcd::{Authority, Launch, Server, with};
 use testkit::{Host, Scratch, eventually};
 
 use crate::activity::{access_lines, logging, request};
+use crate::support::configure;
 
 pub(crate) fn post(server: &Server, body: &Value) -> (u16, String) {
     request(server, "POST /debug/settings", "", &body.to_string())
@@ -128,12 +129,8 @@ fn a_change_with_an_error_changes_nothing_and_says_why() {
 #[test]
 fn sighup_reads_the_configuration_file_again_and_names_what_needs_a_restart() {
     let scratch = Scratch::new("live-file");
-    let write = |more: &str| {
-        let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
-        fs::write(scratch.join("etcd.yml"), format!("{urls}\n{more}\n")).expect("a file");
-    };
-    write("quota-backend-bytes: 5000000");
-    let mut server = Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).start();
+    let write = |lines: &str| configure(&scratch, lines);
+    let mut server = write("quota-backend-bytes: 5000000").start();
     write("quota-backend-bytes: [");
     server.send(Signal::HUP);
     server.wait_for("refused to change settings; all stay as they were");
@@ -167,12 +164,8 @@ fn sighup_reads_the_configuration_file_again_and_names_what_needs_a_restart() {
 #[test]
 fn a_reload_that_exceeds_the_budget_is_refused_and_the_member_keeps_serving() {
     let scratch = Scratch::new("live-budget");
-    let write = |more: &str| {
-        let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
-        fs::write(scratch.join("etcd.yml"), format!("{urls}\n{more}\n")).expect("a file");
-    };
-    write("quota-backend-bytes: 5000000");
-    let server = Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).start();
+    let write = |lines: &str| configure(&scratch, lines);
+    let server = write("quota-backend-bytes: 5000000").start();
     for (template, limit) in [
         ("x: &0 []\n|x: &№ [*←]\n|", "100 levels"),
         ("x: |[{a: |", "100 levels"),
@@ -230,16 +223,13 @@ fn without_authentication_only_a_reload_changes_the_path_of_a_tls_file() {
     authority.sign("server", 1);
     authority.revoke(&[9]);
     let write = |crl: &str| {
-        let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
         let files = format!(
             "{{cert-file: server.crt, key-file: server.key, trusted-ca-file: ca.crt, crl-file: '{crl}'}}"
         );
-        let text =
-            format!("{urls}\nclient-transport-security: {files}\npeer-transport-security: {files}");
-        fs::write(scratch.join("etcd.yml"), text).expect("a file");
+        let text = format!("client-transport-security: {files}\npeer-transport-security: {files}");
+        configure(&scratch, &text)
     };
-    write("");
-    let server = Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).start();
+    let server = write("").start();
     let names = ["cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file"];
     let names = names.iter().flat_map(|name| [(*name).to_owned(), format!("peer-{name}")]);
     for name in names.chain(["client-crl-file", "peer-crl-file"].map(String::from)) {

@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use api::etcdserverpb as pb;
 use rustix::process::{Resource, getrlimit};
 use testkit::etcd::{Launch, Server};
 use testkit::{Scratch, eventually};
+
+use crate::support::compact;
 
 /// Waits until exactly the database is locked, and its size in KiB is in this range.
 fn wait_until_locked(server: &Server, expected: std::ops::Range<i64>) {
@@ -31,8 +32,7 @@ fn the_lock_follows_growth_and_defragmentation() {
     wait_until_locked(&server, 512..4096);
 
     let revision = client.put(b"a", b"").expect("written");
-    let compaction = pb::CompactionRequest { revision, physical: true };
-    client.call::<()>("KV/Compact", &compaction).expect("compacted");
+    compact(&client, revision, true);
     client.call::<()>("Maintenance/Defragment", &()).expect("defragmented");
     wait_until_locked(&server, 1..512);
 }

@@ -6,6 +6,8 @@ use api::etcdserverpb as pb;
 use testkit::etcd::Launch;
 use testkit::{Scratch, eventually};
 
+use crate::support::compact;
+
 #[test]
 fn metrics_have_etcds_names_and_count() {
     let scratch = Scratch::new("metrics");
@@ -85,8 +87,7 @@ fn metrics_report_background_work() {
     for _ in 0..30 {
         revision = client.put(b"k", b"v").expect("put");
     }
-    let compact = pb::CompactionRequest { revision, physical: true };
-    client.call::<pb::CompactionResponse>("KV/Compact", &compact).expect("compact");
+    compact(&client, revision, true);
     let metrics = server.metrics();
     for (name, value) in [
         ("etcd_debugging_lease_ttl_total_sum", 600.0),
@@ -120,11 +121,10 @@ fn internal_requests_are_counted() {
         matching.map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>()
     };
     eventually("the end of the lease", || {
-        let revoked = server.metrics().into_iter().any(|(name, _)| {
+        server.metrics().into_iter().any(|(name, _)| {
             name.starts_with("etcd_server_request_duration_seconds_count")
                 && name.contains("LeaseRevoke")
-        });
-        revoked.then_some(())
+        })
     });
     // Reads the metrics again, because the request may have ended while they were read one after
     // the other.

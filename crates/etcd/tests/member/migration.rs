@@ -188,7 +188,7 @@ fn a_forced_start_that_fails_leaves_the_wal_unchanged() {
 #[test]
 fn the_version_of_a_single_member_follows_its_server() {
     let wait_for_versions = |server: &Server, versions: &str| {
-        eventually("another version", || (server.page("/version") == versions).then_some(()));
+        eventually("another version", || server.page("/version") == versions);
     };
     let scratch = directory("versions", &[]);
     // etcd 3.5 does not record a storage version.
@@ -219,9 +219,7 @@ fn a_member_warns_if_rollback_is_or_becomes_impossible() {
     let warnings_until = |launch: Launch, version: &str| {
         let server = serves(&launch);
         let expected_field = format!("\"etcdcluster\":\"{version}\"");
-        eventually("the version", || {
-            server.page("/version").contains(&expected_field).then_some(())
-        });
+        eventually("the version", || server.page("/version").contains(&expected_field));
         server.terminate().log().matches("does not hold the cluster's version").count()
     };
     assert_eq!(warnings_until(launch().flags(&["--max-cluster-version=3.6"]), "3.6.0"), 0);

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use platform::OsDisk;
 use prost::Message as _;
 use raft::{Entry, HardState};
-use testkit::Scratch;
 use testkit::etcd::{Failure, Launch};
+use testkit::{Scratch, kv};
 use wal::{SnapshotRecord, Wal};
 
 /// Appends committed entries to the WAL of a member that has stopped.
@@ -44,7 +44,7 @@ fn a_log_with_auth_queries_is_applied() {
     let launch = Launch::new(&scratch.data());
     launch.start().terminate();
     let user = pb::AuthUserAddRequest { name: "x".to_owned(), ..Default::default() };
-    let put = pb::PutRequest { key: "after".into(), value: "all".into(), ..Default::default() };
+    let put = kv::put("after", "all");
     commit(
         &scratch.data(),
         vec![

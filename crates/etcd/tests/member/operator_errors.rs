@@ -290,9 +290,7 @@ fn a_change_waits_for_a_leader() {
     for number in [1, 2] {
         drop(cluster.take(number).kill());
     }
-    eventually("loss of the leader", || {
-        (cluster.server(0).client().status().leader == 0).then_some(())
-    });
+    eventually("loss of the leader", || cluster.server(0).client().status().leader == 0);
     let address = cluster.server(0).address.clone();
     let waiting = thread::spawn(move || {
         let client = testkit::etcd::Client::connect(&address);

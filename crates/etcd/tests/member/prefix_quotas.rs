@@ -1,18 +1,20 @@
 //! Tests per-prefix quotas from the perspective of tenants and operators.
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::alarm_request::AlarmAction::Activate;
 use pb::request_op::Request;
 use serde_json::json;
 use testkit::etcd::{Client, Failure, Launch, Server, THREADS_VARIABLE};
-use testkit::{Scratch, eventually};
+use testkit::{Scratch, eventually, kv};
 
 use crate::auth::{add_users, enable, login};
 use crate::auto_free::no_space;
 use crate::live_settings::{post, set};
+use crate::support::{assert_contains, change_alarm};
 
 fn wait_for_count(server: &Server) {
     let counting = || server.metrics().get("etcd_server_prefix_quota_counting").copied();
-    eventually("the count", || (counting() == Some(0.0)).then_some(()));
+    eventually("the count", || counting() == Some(0.0));
 }
 
 #[test]
@@ -31,7 +33,7 @@ fn a_tenant_is_rejected_without_an_alarm_also_after_a_restart() {
     assert_eq!(client.put(b"/t/a/3", b"v"), Err(no_space()));
     server.wait_for_text("database space exceeded: a prefix is at its quota");
     let only = |request| vec![pb::RequestOp { request: Some(request) }];
-    let put = Request::RequestPut(pb::PutRequest { key: "/t/a/3".into(), ..Default::default() });
+    let put = Request::RequestPut(kv::put("/t/a/3", ""));
     let nested = Request::RequestTxn(pb::TxnRequest { failure: only(put), ..Default::default() });
     let txn = pb::TxnRequest { success: only(nested), ..Default::default() };
     assert_eq!(client.call::<pb::TxnResponse>("KV/Txn", &txn), Err(no_space()));
@@ -117,8 +119,7 @@ fn values_that_many_connections_store_again_count_also_after_a_restart() {
     std::fs::write(scratch.data().join("member/prefix-quotas"), "damaged").expect("a file");
     let server = launch.start();
     server.client().put(b"/t/a/1", b"").expect("the count has begun anew");
-    let log = server.terminate().log();
-    assert!(log.contains("written= begins at zero"), "{log}");
+    assert_contains(&server.terminate().log(), "written= begins at zero");
 }
 
 fn grant(client: &Client) -> Result<pb::LeaseGrantResponse, Failure> {
@@ -149,11 +150,6 @@ fn the_log_says_when_leases_fill_the_database() {
     for _ in 0..1000 {
         grant(&client).expect("a lease");
     }
-    let raise = pb::AlarmRequest {
-        action: pb::alarm_request::AlarmAction::Activate.into(),
-        member_id: 1,
-        alarm: pb::AlarmType::Nospace.into(),
-    };
-    client.call::<pb::AlarmResponse>("Maintenance/Alarm", &raise).expect("an alarm");
+    change_alarm(&client, Activate, 1, pb::AlarmType::Nospace);
     server.wait_for_text("leases fill the database");
 }

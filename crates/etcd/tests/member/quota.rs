@@ -2,12 +2,13 @@
 //! alarm through any of them.
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::alarm_request::AlarmAction;
-use bytes::Bytes;
-use testkit::etcd::{Cluster, Failure};
-use testkit::eventually;
+use api::etcdserverpb::alarm_request::AlarmAction::Deactivate;
+use testkit::etcd::Cluster;
+use testkit::{eventually, kv};
 
+use crate::auto_free::no_space;
 use crate::corruption::alarms;
+use crate::support::{change_alarm, compact};
 
 const NOSPACE: i32 = pb::AlarmType::Nospace as i32;
 
@@ -19,7 +20,6 @@ fn one_member_over_its_quota_stops_writes_on_all() {
     let launch = cluster.launch(small, 3, "existing").flags(&["--quota-backend-bytes=300000"]);
     cluster.insert(small, launch.start());
     let id = cluster.id(small);
-    let full = || Failure::Status(8, "etcdserver: mvcc: database space exceeded".to_owned());
 
     let value = vec![b'v'; 16 << 10];
     let client = cluster.server(small).client();
@@ -27,36 +27,32 @@ fn one_member_over_its_quota_stops_writes_on_all() {
         let key = format!("fill{number}");
         client.put(key.as_bytes(), &value).err()
     });
-    assert_eq!(rejected, Some(full()));
+    assert_eq!(rejected, Some(no_space()));
     assert!(cluster.server(small).page_with("/health", 503).contains("ALARM NOSPACE"));
     for through in 0..3 {
-        eventually("alarm", || (alarms(&cluster, through) == [(id, NOSPACE)]).then_some(()));
+        eventually("alarm", || alarms(&cluster, through) == [(id, NOSPACE)]);
         let server = cluster.server(through);
         let client = server.client();
-        assert_eq!(client.put(b"k", b"v"), Err(full()));
+        assert_eq!(client.put(b"k", b"v"), Err(no_space()));
         let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
-        assert_eq!(client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant), Err(full()));
+        assert_eq!(
+            client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant),
+            Err(no_space())
+        );
         assert!(client.get(b"fill0").expect("a read").is_some());
         client.delete(format!("fill{}", through + 1).as_bytes()).expect("deletes free room");
         assert!(server.page_with("/health", 503).contains("ALARM NOSPACE"));
     }
 
-    let everything = pb::DeleteRangeRequest {
-        key: Bytes::from_static(b"fill"),
-        range_end: Bytes::from_static(b"film"),
-        ..Default::default()
-    };
+    let everything = kv::delete("fill", "film");
     let deleted: pb::DeleteRangeResponse =
         client.call("KV/DeleteRange", &everything).expect("gone");
     let revision = deleted.header.expect("a header").revision;
-    let compaction = pb::CompactionRequest { revision, physical: true };
-    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    compact(&client, revision, true);
     let _: pb::DefragmentResponse =
         client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("smaller");
     let other = cluster.server((small + 1) % 3).client();
-    let disarm =
-        pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id: id, alarm: NOSPACE };
-    let _: pb::AlarmResponse = other.call("Maintenance/Alarm", &disarm).expect("disarmed");
+    change_alarm(&other, Deactivate, id, pb::AlarmType::Nospace);
     for through in 0..3 {
         cluster.put(through, &format!("k{through}"));
         assert_eq!(alarms(&cluster, through), []);

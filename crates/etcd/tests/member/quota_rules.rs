@@ -1,12 +1,11 @@
 //! Tests that quota rules are parsed identically from every source.
 
-use std::fs;
-
 use serde_json::json;
 use testkit::Scratch;
 use testkit::etcd::{Launch, refused};
 
 use crate::live_settings::post;
+use crate::support::configure;
 
 const INVALID_RULES: [(&str, &str); 3] = [
     ("/t/* keys=1,000 bytes=1GiB", "comma in a number"),
@@ -16,10 +15,7 @@ const INVALID_RULES: [(&str, &str); 3] = [
 
 /// Writes a configuration file with this value of `prefix-quotas`.
 fn with_file(scratch: &Scratch, value: &str) -> Launch {
-    let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
-    let text = format!("{urls}\nprefix-quotas: {value}\n");
-    fs::write(scratch.join("etcd.yml"), text).expect("a file");
-    Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"])
+    configure(scratch, &format!("prefix-quotas: {value}"))
 }
 
 #[test]

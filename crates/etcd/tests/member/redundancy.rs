@@ -13,7 +13,7 @@ fn is_ready(cluster: &Cluster, number: usize) -> bool {
 }
 
 fn wait_until_ready(cluster: &Cluster, number: usize) {
-    eventually("a ready member", || is_ready(cluster, number).then_some(()));
+    eventually("a ready member", || is_ready(cluster, number));
 }
 
 fn wait_until_it_misses(server: &mut Server, name: &str) {
@@ -27,9 +27,7 @@ fn a_single_member_is_ready_and_only_the_query_adds_the_check() {
     let server = Launch::new(&scratch.data()).start();
     assert!(!server.page("/readyz?verbose").contains("redundancy"));
     assert!(!server.page("/livez?verbose&include=redundancy").contains("redundancy"));
-    eventually("a ready member", || {
-        (http(&server.address, &format!("GET {PROBE}")).0 == 200).then_some(())
-    });
+    eventually("a ready member", || http(&server.address, &format!("GET {PROBE}")).0 == 200);
 }
 
 #[test]
@@ -42,9 +40,7 @@ fn a_restarted_member_waits_for_one_that_is_down_and_the_other_keeps_its_clients
     let down = cluster.place(0).name();
     wait_until_it_misses(cluster.server_mut(2), &down);
     wait_until_ready(&cluster, 1);
-    eventually("etcd's checks", || {
-        (http(cluster.address(2), "GET /readyz").0 == 200).then_some(())
-    });
+    eventually("etcd's checks", || http(cluster.address(2), "GET /readyz").0 == 200);
     assert!(!is_ready(&cluster, 2));
     cluster.run(0, 3);
     (0..3).for_each(|number| wait_until_ready(&cluster, number));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::{fs, thread};
 
 use api::etcdserverpb as pb;
@@ -10,6 +10,8 @@ use rustix::fs::{CWD, Mode, mkfifoat};
 use testkit::etcd::{Cluster, Launch, refused};
 use testkit::process::{self, Output};
 use testkit::{PATIENCE, Process, Scratch, eventually, must, program};
+
+use crate::standby::{etcdctl, standby};
 
 const SECRET: &str =
     "a-key-for-tokens-that-is-long-enough-for-any-method-and-that-no-other-process-sees";
@@ -24,15 +26,8 @@ fn with_learner(name: &str, flags: &[&'static str]) -> Cluster {
     cluster
 }
 
-fn standby(cluster: &Cluster) -> Launch {
-    cluster.launch(1, 2, "existing").flags(&["--standby"])
-}
-
 fn failover_command(cluster: &Cluster) -> Command {
-    let mut command = Command::new(program("etcdctl"));
-    command.env_clear().stdin(Stdio::null()).args(["--endpoints", &cluster.endpoint(1)]);
-    command.args(["--command-timeout=30s", "--dial-timeout=30s", "standby", "takeover", "--yes"]);
-    command
+    etcdctl(cluster, 1..2, "standby takeover --yes")
 }
 
 fn try_failover(cluster: &Cluster) -> Output {
@@ -89,7 +84,7 @@ fn a_restart_needs_neither_the_binary_nor_the_pipes_of_the_first_start() {
 #[test]
 fn a_signal_ends_a_standby_that_has_accepted_a_failover() {
     let mut cluster = with_learner("restart-signal", &[]);
-    cluster.insert(1, standby(&cluster).start());
+    cluster.insert(1, standby(&cluster, 1).start());
     cluster.take(0).kill();
     let mut command = must(Process::spawn(&mut failover_command(&cluster)));
     let record = cluster.data(1).join("member/takeover");
@@ -97,7 +92,7 @@ fn a_signal_ends_a_standby_that_has_accepted_a_failover() {
     assert_eq!(cluster.take(1).terminate().signal(), Some(15));
     drop(command);
 
-    cluster.insert(1, standby(&cluster).start());
+    cluster.insert(1, standby(&cluster, 1).start());
     fail_over(&cluster);
 }
 
@@ -114,7 +109,7 @@ fn a_restarted_process_bootstraps_no_cluster() {
 #[test]
 fn a_standby_whose_data_directory_was_exchanged_rejects_a_failover() {
     let mut cluster = with_learner("restart-swapped", &[]);
-    cluster.insert(1, standby(&cluster).start());
+    cluster.insert(1, standby(&cluster, 1).start());
     cluster.take(0).kill();
     fs::rename(cluster.data(1), cluster.scratch.join("original")).expect("moved");
     fs::rename(cluster.data(0), cluster.data(1)).expect("moved");
@@ -144,15 +139,15 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn a_learner_rejects_a_forced_start_and_fails_over_instead() {
     let mut cluster = with_learner("restart-forced", &["--self-heal"]);
-    cluster.insert(1, standby(&cluster).start());
+    cluster.insert(1, standby(&cluster, 1).start());
     cluster.stop(1);
     cluster.take(0).kill();
     let before = contents(&cluster.data(1));
     for flag in ["--self-heal=false", "--standby=false", "--standby"] {
-        let end = standby(&cluster).flags(&["--force-new-cluster", flag]).end();
+        let end = standby(&cluster, 1).flags(&["--force-new-cluster", flag]).end();
         assert!(refused(&end).contains("etcdctl standby takeover"), "{flag}");
         assert!(contents(&cluster.data(1)) == before, "a file has changed with {flag}");
     }
-    cluster.insert(1, standby(&cluster).start());
+    cluster.insert(1, standby(&cluster, 1).start());
     fail_over(&cluster);
 }

@@ -10,7 +10,9 @@ use testkit::grpc::{Connection, Windows};
 use testkit::{Scratch, eventually, eventually_within, http, in_time};
 use tokio::net::TcpStream;
 
-use crate::support::{NO_HEALTH_CHECK, add_learner, wait_until_known, with_one_leader};
+use crate::support::{
+    NO_HEALTH_CHECK, add_learner, add_member, assert_contains, wait_until_known, with_one_leader,
+};
 
 #[test]
 fn a_cluster_of_three_survives_the_loss_of_any_member() {
@@ -59,8 +61,10 @@ fn a_leader_that_stops_transfers_leadership() {
     let next = cluster.leader();
     cluster.put(next, "k");
     assert_eq!(cluster.server(next).client().status().raft_term, term + 1);
-    let log = cluster.take(next).quit().log();
-    assert!(log.contains(&format!("[term {term}] received MsgTimeoutNow from {id:x}")), "{log}");
+    assert_contains(
+        &cluster.take(next).quit().log(),
+        &format!("[term {term}] received MsgTimeoutNow from {id:x}"),
+    );
 }
 
 #[test]
@@ -73,7 +77,7 @@ fn members_do_not_wait_for_a_leader_that_is_gone() {
         let other = cluster.running()[0];
         eventually_within(BEFORE_ELECTIONS, "another leader", || {
             let new_leader = cluster.server(other).client().status().leader;
-            (new_leader != 0 && new_leader != id).then_some(())
+            new_leader != 0 && new_leader != id
         });
         let next = cluster.leader();
         cluster.server_mut(next).wait_for_text(&format!("forgetting leader {id:x}"));
@@ -105,8 +109,7 @@ fn members_come_and_go() {
     let mut cluster = Cluster::start("come-and-go", 3, &[]);
     cluster.put(0, "before");
     let follower = cluster.follower();
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
-    let added: pb::MemberAddResponse = cluster.change(follower, "Cluster/MemberAdd", &request);
+    let added = add_member(&cluster, follower, 3, true);
     assert_eq!(added.members.len(), 4);
     let id = added.member.expect("the member").id;
     wait_until_known(&cluster, id);
@@ -233,9 +236,7 @@ fn leases_work_through_any_member() {
     }
 
     put_with_lease(address, "short", short, 2);
-    eventually("the end of the lease", || {
-        client.get(b"short").expect("a read").is_none().then_some(())
-    });
+    eventually("the end of the lease", || client.get(b"short").expect("a read").is_none());
     assert_eq!(renew(short).ttl, 0);
 
     // The other lease has aged meanwhile. Renewing it through the follower gives it more time at
@@ -263,8 +264,7 @@ fn a_lagging_member_gets_a_snapshot() {
     }
     cluster.run(lagging, 3);
     assert_eq!(cluster.agree(), 100);
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: false };
-    let added: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &request);
+    let added = add_member(&cluster, leader, 3, false);
     wait_until_known(&cluster, added.member.expect("the new member").id);
     cluster.run(3, 4);
     cluster.put(3, "k100");
@@ -391,7 +391,7 @@ fn a_client_sees_one_cluster() {
         eventually("common version", || {
             let version = cluster.server(number).page("/version");
             let expected = r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
-            (version == expected).then_some(())
+            version == expected
         });
     }
     for number in 0..3 {

@@ -3,9 +3,10 @@
 use std::thread;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::RequestRange;
 use serde_json::{Value, json};
 use testkit::etcd::{Failure, Launch};
-use testkit::{Scratch, eventually};
+use testkit::{Scratch, eventually, kv};
 
 use crate::support::with_one_leader;
 
@@ -38,8 +39,7 @@ fn slow_requests_are_logged_with_their_contents() {
     }
     let future = client.call::<pb::RangeResponse>("KV/Range", &range("key", 99, false));
     assert!(matches!(future, Err(Failure::Status(11, _))), "{future:?}");
-    let request = Some(pb::request_op::Request::RequestRange(range("key", 0, false)));
-    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    let txn = kv::txn([RequestRange(range("key", 0, false))]);
     client.call::<pb::TxnResponse>("KV/Txn", &txn).expect("txn");
     client.delete(b"key").expect("delete");
     let slow = server.metrics()["etcd_server_slow_apply_total"];
@@ -106,7 +106,7 @@ fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
         let writer = server.client();
         let put = scope.spawn(move || writer.put(b"written", b"secret").expect("put"));
         let is_proposed = || server.metrics()["etcd_server_proposals_pending"] > 0.0;
-        eventually("the proposal", || is_proposed().then_some(()));
+        eventually("the proposal", is_proposed);
         let reader = server.client();
         scope.spawn(move || reader.get(b"read").expect("get"));
         // After this line, both requests are slow.

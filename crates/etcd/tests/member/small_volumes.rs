@@ -6,7 +6,7 @@ use std::io::{Seek as _, Write as _};
 
 use api::etcdserverpb as pb;
 use testkit::etcd::{Client, Cluster};
-use testkit::{Scratch, eventually};
+use testkit::{Scratch, eventually, kv};
 
 use crate::auto_free::no_space;
 use crate::space::{on_small_disk, with_small_disk};
@@ -119,11 +119,11 @@ fn only_the_baseline_dies(scenario: &Scenario<'_>) -> Option<Run> {
         true
     });
     assert!(eventually("a read", || run.client.get(b"k0").ok()).is_some());
-    let all = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let all = kv::delete("k", "l");
     let delete = || run.client.call::<pb::DeleteRangeResponse>("KV/DeleteRange", &all).ok();
     eventually("a deletion", delete);
     run.free();
-    eventually("room", || is_accepted(&run.client, b"again").then_some(()));
+    eventually("room", || is_accepted(&run.client, b"again"));
     Some(run)
 }
 

@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use api::etcdserverpb as pb;
-use api::etcdserverpb::alarm_request::AlarmAction;
+use api::etcdserverpb::alarm_request::AlarmAction::Deactivate;
 use serde_json::{Value, json};
-use testkit::etcd::{Client, Cluster, Failure, Launch};
+use testkit::etcd::{Client, Cluster, Launch};
 use testkit::{Scratch, eventually, http, http_with};
 
-use crate::support::{with_one_leader, works};
+use crate::auto_free::no_space;
+use crate::support::{change_alarm, compact, with_one_leader, works};
 
 const FINISHED: &str = "finished defragmenting directory";
 
@@ -31,21 +32,15 @@ fn compact_defragment_and_disarm_free_a_full_database() {
             let key = format!("k{}", number % 20);
             client.put(key.as_bytes(), &value).err()
         });
-        let full = Failure::Status(8, "etcdserver: mvcc: database space exceeded".to_owned());
-        assert_eq!(rejected, Some(full), "round {round}");
 
-        let (header, _) = status(&client);
-        let compaction = pb::CompactionRequest { revision: header.revision, physical: false };
-        let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+        assert_eq!(rejected, Some(no_space()), "round {round}");
+
+        let header = client.status().header.expect("a header");
+        compact(&client, header.revision, false);
         let _: pb::DefragmentResponse =
             client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("smaller");
-        let disarm = pb::AlarmRequest {
-            action: AlarmAction::Deactivate.into(),
-            member_id: header.member_id,
-            alarm: pb::AlarmType::Nospace.into(),
-        };
-        let _: pb::AlarmResponse = client.call("Maintenance/Alarm", &disarm).expect("disarmed");
-        let (_, size) = status(&client);
+        change_alarm(&client, Deactivate, header.member_id, pb::AlarmType::Nospace);
+        let size = client.status().db_size;
         assert!(size < 400_000, "20 rows of 4 kB take {size} bytes");
         client.put(b"k0", &value).expect("there is room again");
     }
@@ -60,8 +55,7 @@ fn a_member_defragments_itself_after_a_compaction() {
     let revision =
         (0..30).fold(0, |_, byte| client.put(b"k", &vec![byte; 1 << 20]).expect("a put"));
     wait_for_size(&client, 30 << 20);
-    let compaction = pb::CompactionRequest { revision, physical: true };
-    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    compact(&client, revision, true);
     let mut puts = 0_u32;
     eventually("a small database", || {
         puts += 1;
@@ -84,8 +78,7 @@ fn the_size_in_use_falls_with_a_compaction_that_no_write_follows() {
     let revision =
         (0..10).fold(0, |_, byte| client.put(b"k", &vec![byte; 1 << 20]).expect("a put"));
     wait_for_size(&client, 10 << 20);
-    let compaction = pb::CompactionRequest { revision, physical: true };
-    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    compact(&client, revision, true);
     let in_use = client.status().db_size_in_use;
     assert!((1 << 20..3 << 20).contains(&in_use), "{in_use} bytes are in use");
 }
@@ -145,7 +138,7 @@ fn members_without_slots_do_not_hold_up_the_others() {
         let (code, text) = http_with(address, "POST /debug/settings", "", &body);
         assert_eq!(code, 200, "{text}");
         eventually("the page follows the ratio", || {
-            (peer_request(cluster, "GET", "/members/defrag").0 == status).then_some(())
+            peer_request(cluster, "GET", "/members/defrag").0 == status
         });
     };
     set_ratio(&cluster, "0.5", 200);
@@ -173,7 +166,7 @@ fn fragment(cluster: &Cluster, numbers: &[usize]) {
 /// Waits until the writes are committed to the backend. A revision that is compacted before its
 /// commit takes no space, and so frees none.
 fn wait_for_size(client: &Client, bytes: i64) {
-    eventually("a large database", || (client.status().db_size >= bytes).then_some(()));
+    eventually("a large database", || client.status().db_size >= bytes);
 }
 
 /// Compacts, and writes until these members have small databases. Freed pages count from the next
@@ -182,8 +175,7 @@ fn compact_until_defragmented(cluster: &Cluster, numbers: &[usize]) {
     let client = cluster.server(0).client();
     // The read makes this member apply all writes.
     let revision = eventually("a read", || client.all().ok()).0;
-    let compaction = pb::CompactionRequest { revision, physical: true };
-    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    compact(&client, revision, true);
     eventually("small databases", || {
         client.put(b"other", b"").ok()?;
         let is_small = |number: &usize| cluster.server(*number).client().status().db_size < 8 << 20;
@@ -207,17 +199,9 @@ fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     assert!(rejected.contains("the database is unchanged; make room"), "{rejected}");
 
     let revision = (1..160).fold(0, |_, key| client.delete(&[key]).expect("a deletion"));
-    let compaction = pb::CompactionRequest { revision, physical: false };
-    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
+    compact(&client, revision, false);
     defragment().expect("a small copy fits");
     assert_eq!(client.get(&[0]).expect("a read"), Some(vec![0; 256 << 10].into()));
-}
-
-/// The header, with the member's ID and the revision, and the size of the database.
-fn status(client: &Client) -> (pb::ResponseHeader, i64) {
-    let status: pb::StatusResponse =
-        client.call("Maintenance/Status", &pb::StatusRequest {}).expect("a status");
-    (status.header.expect("a header"), status.db_size)
 }
 
 /// A member whose disk has `mib` MiB, of which two WAL segments take 122. `None` if the test must

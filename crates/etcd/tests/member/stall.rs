@@ -27,7 +27,7 @@ fn a_leader_whose_disk_stalls_steps_down() {
     }
     eventually("another leader", || {
         let leaders = others.iter().map(|other| cluster.server(*other).client().status().leader);
-        leaders.into_iter().all(|leader_id| leader_id != 0 && leader_id != id).then_some(())
+        leaders.into_iter().all(|leader_id| leader_id != 0 && leader_id != id)
     });
     for other in &others {
         cluster.put(*other, &format!("led by another {other}"));

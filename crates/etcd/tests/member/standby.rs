@@ -10,12 +10,11 @@ use std::ops::Range;
 use std::process::{Command, Stdio};
 
 use api::etcdserverpb as pb;
-use pb::watch_request::RequestUnion;
 use testkit::etcd::{Client, Cluster, Launch, Stream};
 use testkit::process::{Output, output_of};
-use testkit::{PATIENCE, eventually};
+use testkit::{PATIENCE, eventually, kv};
 
-use crate::support::wait_until_known;
+use crate::support::{assert_contains, wait_until_known};
 
 const FLAGS: [&str; 3] = ["--max-learners=4", "--strict-reconfig-check=false", "--bcrypt-cost=4"];
 
@@ -47,11 +46,11 @@ fn add_learner(cluster: &Cluster, number: usize) -> u64 {
 }
 
 /// The command line of a standby, which is the same at each startup.
-fn standby(cluster: &Cluster, number: usize) -> Launch {
+pub(crate) fn standby(cluster: &Cluster, number: usize) -> Launch {
     cluster.launch(number, number + 1, "existing").flags(&["--standby"])
 }
 
-fn etcdctl(cluster: &Cluster, members: Range<usize>, line: &str) -> Command {
+pub(crate) fn etcdctl(cluster: &Cluster, members: Range<usize>, line: &str) -> Command {
     let endpoints: Vec<String> = members.map(|number| cluster.endpoint(number)).collect();
     let mut command = Command::new(testkit::program("etcdctl"));
     command.env_clear().stdin(Stdio::null()).args(["--endpoints", &endpoints.join(",")]);
@@ -74,11 +73,6 @@ fn assert_rejected(result: Result<String, String>, reason: &str) {
     assert_contains(&result.expect_err("a refusal"), reason);
 }
 
-#[track_caller]
-fn assert_contains(text: &str, part: &str) {
-    assert!(text.contains(part), "{part:?} is not in:\n{text}");
-}
-
 fn header(cluster: &Cluster, number: usize) -> pb::ResponseHeader {
     cluster.server(number).client().status().header.expect("a header")
 }
@@ -93,14 +87,7 @@ fn voters(cluster: &Cluster, through: usize) -> Vec<String> {
 
 /// Watches all keys.
 fn watch(client: &Client, start_revision: i64) -> Stream<'_> {
-    let create = pb::WatchCreateRequest {
-        key: "\0".into(),
-        range_end: "\0".into(),
-        start_revision,
-        ..Default::default()
-    };
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut stream = client.stream("Watch/Watch", &request);
+    let mut stream = client.stream("Watch/Watch", &kv::watch("\0", "\0", start_revision));
     assert!(stream.next::<pb::WatchResponse>().expect("a response").created);
     stream
 }

@@ -9,6 +9,8 @@ use rustix::process::Signal;
 use testkit::etcd::Launch;
 use testkit::{PATIENCE, Scratch, eventually};
 
+use crate::support::assert_contains;
+
 /// A FIFO that is open for reading, and full.
 struct FullPipe {
     path: String,
@@ -72,7 +74,7 @@ fn lines_that_a_full_disk_rejects_are_counted() {
         let server = Launch::new(&scratch.data()).flags(&flags).start();
         server.client().put(b"key", b"value").expect("put");
         let dropped = || server.metrics()["etcd_log_dropped_lines_total"];
-        eventually("dropped lines", || (dropped() > 0.0).then_some(()));
+        eventually("dropped lines", || dropped() > 0.0);
     }
 }
 
@@ -82,8 +84,7 @@ fn a_stalled_access_log_does_not_hold_up_the_shutdown() {
     let pipe = FullPipe::new(&scratch);
     let server = Launch::new(&scratch.data()).flags(&["--access-log", &pipe.path]).start();
     server.client().put(b"key", b"value").expect("put");
-    let log = server.terminate().log();
-    assert!(log.contains("the access log has stalled"), "{log}");
+    assert_contains(&server.terminate().log(), "the access log has stalled");
 }
 
 #[test]

@@ -4,9 +4,11 @@ use std::process::Command;
 use std::{fs, panic, thread};
 
 use api::etcdserverpb as pb;
-use testkit::etcd::{Cluster, Server};
+use pb::AlarmType;
+use pb::alarm_request::AlarmAction;
+use testkit::etcd::{Client, Cluster, Launch, Server};
 use testkit::process::{self, Signal};
-use testkit::{PATIENCE, eventually, http};
+use testkit::{PATIENCE, Scratch, eventually, http};
 
 /// Lets the membership change at once. By default, the members must have been connected for five
 /// seconds.
@@ -41,12 +43,20 @@ pub(crate) fn with_one_leader(name: &str, size: usize, flags: &[&'static str]) -
     cluster
 }
 
+/// Adds the member `number` through the member `via`.
+pub(crate) fn add_member(
+    cluster: &Cluster,
+    via: usize,
+    number: usize,
+    is_learner: bool,
+) -> pb::MemberAddResponse {
+    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner };
+    cluster.change(via, "Cluster/MemberAdd", &request)
+}
+
 /// Adds a learner through a member, and returns its ID when it may start.
 pub(crate) fn add_learner(cluster: &Cluster, via: usize, number: usize) -> u64 {
-    let request =
-        pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
-    let added: pb::MemberAddResponse = cluster.change(via, "Cluster/MemberAdd", &request);
-    let id = added.member.expect("the new member").id;
+    let id = add_member(cluster, via, number, true).member.expect("the new member").id;
     wait_until_known(cluster, id);
     id
 }
@@ -73,6 +83,30 @@ pub(crate) fn freeze(server: &Server) {
         let tasks = fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server lives");
         tasks.flatten().all(is_stopped)
     });
+}
+
+#[track_caller]
+pub(crate) fn compact(client: &Client, revision: i64, physical: bool) {
+    let request = pb::CompactionRequest { revision, physical };
+    client.call::<pb::CompactionResponse>("KV/Compact", &request).expect("a compaction");
+}
+
+#[track_caller]
+pub(crate) fn change_alarm(client: &Client, action: AlarmAction, member_id: u64, alarm: AlarmType) {
+    let request = pb::AlarmRequest { action: action.into(), member_id, alarm: alarm.into() };
+    client.call::<pb::AlarmResponse>("Maintenance/Alarm", &request).expect("a change of an alarm");
+}
+
+/// Writes `etcd.yml` with these lines, and returns the command line of a member that reads it.
+pub(crate) fn configure(scratch: &Scratch, lines: &str) -> Launch {
+    let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
+    fs::write(scratch.join("etcd.yml"), format!("{urls}\n{lines}\n")).expect("a file");
+    Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"])
+}
+
+#[track_caller]
+pub(crate) fn assert_contains(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in:\n{text}");
 }
 
 /// Whether a command works on this machine.

@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use h2::server::SendResponse;
 use prost::Message as _;
 use testkit::etcd::{Launch, Server};
-use testkit::{PATIENCE, Port, Scratch};
+use testkit::{PATIENCE, Port, Scratch, kv};
 
 /// A batch with this key is a partial success.
 const REJECTED: &[u8] = b"rejected";
@@ -114,12 +114,8 @@ fn calls_have_etcds_spans() {
     let mut collector = Collector::start("127.0.0.1:0");
     let server = start(&scratch, &collector.address, "1000000");
     let client = server.client();
-    let create = pb::WatchCreateRequest { key: "w".into(), ..Default::default() };
-    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
-    client
-        .stream("Watch/Watch", &pb::WatchRequest { request_union })
-        .next::<()>()
-        .expect("created");
+
+    client.stream("Watch/Watch", &kv::watch("w", "", 0)).next::<()>().expect("created");
     client.put(b"k\xff", b"value").expect("written");
     client.get(b"k").expect("read");
     client.delete(&[b'k'; 5000]).expect("deleted");

@@ -1,9 +1,8 @@
 //! Tests what the watch thread learns from the other threads of a member.
 
 use api::etcdserverpb as pb;
-use pb::watch_request::RequestUnion;
 use testkit::etcd::Launch;
-use testkit::{Scratch, eventually};
+use testkit::{Scratch, eventually, kv};
 
 use crate::auth::{add_users, enable, login};
 
@@ -15,12 +14,10 @@ fn a_first_watcher_gets_earlier_and_later_writes_once() {
     let writer = server.client();
     for from_earlier in [false, true, true, false] {
         let streams = || server.metrics()["etcd_debugging_mvcc_watch_stream_total"];
-        eventually("end of the last stream", || (streams() == 0.0).then_some(()));
+        eventually("end of the last stream", || streams() == 0.0);
         let earlier = writer.put(b"key", b"earlier").expect("a put");
         let start_revision = if from_earlier { earlier } else { 0 };
-        let create =
-            pb::WatchCreateRequest { key: "key".into(), start_revision, ..Default::default() };
-        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let request = kv::watch("key", "", start_revision);
         let watcher = server.client();
         let mut stream = watcher.stream("Watch/Watch", &request);
         let mut next = || stream.next::<pb::WatchResponse>().expect("a response");
@@ -45,8 +42,7 @@ fn the_watch_of_a_deleted_user_ends_before_the_next_event() {
     enable(&server.client());
     let root = server.client().with(&login(&server, "root"));
     let alice = server.client().with(&login(&server, "alice"));
-    let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let request = kv::watch("a", "", 0);
     let mut stream = alice.stream("Watch/Watch", &request);
     let mut next = || stream.next::<pb::WatchResponse>().expect("a response");
     assert!(next().created);

@@ -1,13 +1,13 @@
 //! `HTTPS_PROXY`. The address `0.0.0.0` reaches a member on loopback, but has a proxy.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::process::Command;
 use std::thread;
 
 use testkit::etcd::Launch;
 use testkit::process::output_of;
-use testkit::{Port, Process, Scratch, must};
+use testkit::{Port, Process, Scratch, listen, must};
 
 use crate::mock::{Mock, Run};
 
@@ -25,22 +25,17 @@ fn etcdctl(proxy: &str, port: &Port, line: &str) -> Run {
 
 /// A proxy whose tunnels all lead to `member`.
 fn proxy_to(member: String) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address").to_string();
     let relay = |mut from: TcpStream, mut to: TcpStream| {
         thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write)));
     };
-    thread::spawn(move || -> io::Result<()> {
-        loop {
-            let (mut client, _) = listener.accept()?;
-            BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
-            let member = TcpStream::connect(&member)?;
-            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
-            relay(client.try_clone()?, member.try_clone()?);
-            relay(member, client);
-        }
-    });
-    address
+    listen(move |mut client| {
+        BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty);
+        let member = TcpStream::connect(&member)?;
+        client.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
+        relay(client.try_clone()?, member.try_clone()?);
+        relay(member, client);
+        Ok(())
+    })
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! An HTTP server with one prepared response, and a way to run etcdctl.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Command;
 use std::sync::mpsc;
-use std::thread;
 
+use testkit::listen;
 use testkit::process::output_of;
 
 /// Clears the screen, begins a line, and reverses the text after it.
@@ -29,16 +29,11 @@ impl Mock {
     }
 
     fn raw(response: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let endpoint = listener.local_addr().expect("an address").to_string();
         let (sender, requests) = mpsc::channel();
-        thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                if let Ok(Some(request)) = read_request(&stream) {
-                    let _ = sender.send(request);
-                    let _ = stream.write_all(response.as_bytes());
-                }
-            }
+        let endpoint = listen(move |mut stream| {
+            let Some(request) = read_request(&stream)? else { return Ok(()) };
+            let _ = sender.send(request);
+            stream.write_all(response.as_bytes())
         });
         Self { endpoint, requests }
     }

@@ -26,9 +26,7 @@ use support::Setup;
 #[test]
 fn a_restore_has_the_hash_and_the_leases_of_the_cluster() {
     let mut setup = Setup::new();
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=2);
-    backup_process.stop();
+    setup.back_up("", 2..=2);
     let lease = setup.call(async |client| {
         let lease = client.lease_grant(7777).await?.id;
         client
@@ -48,13 +46,11 @@ fn a_restore_has_the_hash_and_the_leases_of_the_cluster() {
     let backup_process = setup.follow("", "following");
     setup.wait_stored(8);
     backup_process.stop();
-    let hash = |setup: &Setup, revision| {
-        setup.call(async |client| client.hash_kv(&setup.endpoint, revision).await).hash
-    };
-    let expected = hash(&setup, 7);
+
+    let expected = setup.hash(7);
     setup.succeeds("restore --at 7 --data-dir new");
     setup.serve("new");
-    assert_eq!(hash(&setup, 0), expected);
+    assert_eq!(setup.hash(0), expected);
     let lease = setup.call(async |client| client.lease_time_to_live(lease, true).await);
     assert_eq!((lease.granted_ttl, lease.keys), (7777, vec!["a".into()]));
     for path in
@@ -132,9 +128,7 @@ fn the_printed_flags_give_other_members_the_same_base() {
 #[test]
 fn a_compaction_that_overtakes_the_backup_process_starts_a_timeline() {
     let setup = Setup::new();
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=2);
-    backup_process.stop();
+    setup.back_up("", 2..=2);
     setup.put("k", "3");
     setup.put("k", "4");
     setup.call(async |client| client.compact(4, true).await);
@@ -156,9 +150,7 @@ fn a_compaction_that_overtakes_the_backup_process_starts_a_timeline() {
 #[test]
 fn a_restored_cluster_starts_a_timeline_even_with_the_same_id() {
     let mut setup = Setup::new();
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=3);
-    backup_process.stop();
+    setup.back_up("", 2..=3);
     setup.succeeds("restore --at 2 --data-dir diverged");
     setup.serve("diverged");
     setup.put("k", "other");

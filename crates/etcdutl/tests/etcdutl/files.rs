@@ -15,7 +15,6 @@ mod version;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use api::etcdserverpb::{AlarmType, DowngradeVersionTestRequest, InternalRaftRequest};
@@ -25,7 +24,7 @@ use platform::OsDisk;
 use prost::Message as _;
 use sha2::{Digest, Sha256};
 use testkit::process::output_of;
-use testkit::{Process, must};
+use testkit::{Process, Scratch, must};
 
 const DB: &str = "data/member/snap/db";
 const PAGE_BYTES: usize = 4096;
@@ -40,13 +39,11 @@ const COMMANDS: [&str; 5] = [
 
 /// A directory with `backup.db`, which has 100 keys at revisions 2 to 101, and with `data`, which
 /// is restored from it.
-struct TestDir(PathBuf);
+struct TestDir(Scratch);
 
 impl TestDir {
     fn new(name: &str) -> Self {
-        let name = format!("etcdutl-{name}-{}", std::process::id());
-        let test_dir = Self(Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
-        fs::create_dir_all(&test_dir.0).expect("a folder");
+        let test_dir = Self(Scratch::new(name));
         test_dir.change("backup.db", |backend| {
             let (mut store, _) = mvcc::Store::restore(backend).expect("a store");
             for number in 0..100 {
@@ -97,7 +94,7 @@ impl TestDir {
 
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
-        command.current_dir(&self.0).args(line.split(' '));
+        command.current_dir(self.0.path()).args(line.split(' '));
         command
     }
 
@@ -123,12 +120,6 @@ impl TestDir {
         assert!(matches!(code, 1 | 128) && text.contains(reason), "{line}: {code} {text}");
         assert!(self.read(DB) == before && !self.0.join("new/member").exists(), "{line}");
         text
-    }
-}
-
-impl Drop for TestDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

@@ -65,24 +65,25 @@ fn stopped_files(loss: Option<Loss>) -> DataDir<MemDisk> {
 }
 
 fn recovery(files: DataDir<MemDisk>, id: u64) -> StartupRecovery<MemDisk> {
-    recovery_with_limit(files, id, 1)
+    let others = Vec::from_iter((1..=3).filter(|other| *other != id));
+    recovery_with(&files, startup_config(id, &others))
 }
 
-fn recovery_with_limit(
-    files: DataDir<MemDisk>,
-    id: u64,
-    max_learners: usize,
-) -> StartupRecovery<MemDisk> {
-    let startup_config = StartupConfig {
+fn recovery_with(files: &DataDir<MemDisk>, config: StartupConfig) -> StartupRecovery<MemDisk> {
+    StartupRecovery::new(&lock(files), config).expect("a clearance")
+}
+
+/// A voter whose `--initial-cluster` names these others.
+fn startup_config(id: u64, named: &[u64]) -> StartupConfig {
+    StartupConfig {
         name: format!("m{id}"),
         peer_urls: vec![url(id)],
         is_founder: false,
         is_standby: false,
-        others: (1..=3).filter(|other| *other != id).map(member).collect(),
-        max_learners,
+        others: named.iter().copied().map(member).collect(),
+        max_learners: 1,
         patience: TIMEOUT,
-    };
-    StartupRecovery::new(&lock(&files), startup_config).expect("a clearance")
+    }
 }
 
 /// The second in which startup recovery starts its member, if only member 3 responds, and with this
@@ -113,6 +114,22 @@ fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
 
 fn peer_report(is_current: bool, hash: PeerHash) -> PeerResponses {
     PeerResponses { is_current, peer_report: None, hashes: vec![Some(hash)] }
+}
+
+/// A round in which the members 2 and 3 list [`cluster`], and give this response.
+fn round_with(response: &PeerResponses) -> Round {
+    let answer = if response.is_current { Answer::Current } else { Answer::Stale };
+    Round {
+        answers: [2, 3].map(|id| (url(id), answer(cluster()))).into(),
+        peer_responses: [2, 3].map(|id| (url(id), response.clone())).into(),
+        ..Round::default()
+    }
+}
+
+/// A hash check of a current member that has one hash.
+fn check_of(hash: KvHash, peers: impl IntoIterator<Item = (u64, PeerResponses)>) -> HashCheck {
+    let peer_responses = peers.into_iter().collect();
+    HashCheck { is_current: true, hashes: vec![hash], peer_responses, ..HashCheck::default() }
 }
 
 #[test]
@@ -159,13 +176,7 @@ fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
     for files in [stopped_files(Some(Loss::Entries)), without_wal] {
         let mut recovery = recovery(files, 1);
         for hash in [PeerHash::Future, PeerHash::Compacted] {
-            let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-            let peers = [2, 3].map(|id| (url(id), peer_report(true, hash))).into();
-            let step = recovery.step(&Round {
-                answers: responses,
-                peer_responses: peers,
-                ..Round::default()
-            });
+            let step = recovery.step(&round_with(&peer_report(true, hash)));
             assert!(matches!(step, Ok(Step::Wait(Blocker::OtherHistory))), "{step:?}");
         }
     }
@@ -182,11 +193,7 @@ fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader(
     let mut recovery = recovery(files, 1);
     let other = PeerHash::Known(KvHash { hash: 6, compact_revision: -1, revision: 2 });
     for is_current in [true, true, false] {
-        let response = if is_current { Answer::Current } else { Answer::Stale };
-        let responses = [2, 3].map(|id| (url(id), response(cluster()))).into();
-        let peers = [2, 3].map(|id| (url(id), peer_report(is_current, other))).into();
-        let step =
-            recovery.step(&Round { answers: responses, peer_responses: peers, ..Round::default() });
+        let step = recovery.step(&round_with(&peer_report(is_current, other)));
         assert!(matches!(step, Ok(Step::Wait(Blocker::OtherHistory))), "{step:?}");
     }
 }
@@ -215,13 +222,7 @@ fn a_restored_backup_is_of_another_origin_although_its_log_starts_like_an_initia
         peer_report: Some(initial_member),
         ..peer_report(true, PeerHash::Compacted)
     };
-    let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-    let peers = [2, 3].map(|id| (url(id), initial_member.clone())).into();
-    let step = recovery(files, 1).step(&Round {
-        answers: responses,
-        peer_responses: peers,
-        ..Round::default()
-    });
+    let step = recovery(files, 1).step(&round_with(&initial_member));
     assert!(matches!(step, Ok(Step::Wait(Blocker::Restored))), "{step:?}");
 }
 
@@ -234,7 +235,8 @@ fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
         (3..5, 6, Some(LearnerLimit::InDoubt(2))),
         (2..5, 5, Some(LearnerLimit::Version)),
     ] {
-        let mut recovery = recovery_with_limit(empty_files(), 1, 2);
+        let config = StartupConfig { max_learners: 2, ..startup_config(1, &[2, 3]) };
+        let mut recovery = recovery_with(&empty_files(), config);
         [2, 3].into_iter().for_each(|id| recovery.on_call(id, 1, vec![url(id)]));
         let round = Round {
             answers: [2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into(),
@@ -347,6 +349,11 @@ impl RunningMember {
         self.with_facts(Monitor::poll).expect("a poll");
     }
 
+    fn on_hash_check(&mut self, hash_check: HashCheck) -> Vec<Action> {
+        self.with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
+            .expect("a journal")
+    }
+
     /// Runs a hash check in a term. Each peer is current or not, and has a hash. Returns whether
     /// the member stops.
     fn hash_check(&mut self, term: u64, peers: [(bool, u32); 2]) -> bool {
@@ -364,16 +371,8 @@ impl RunningMember {
                 ..peer_report(is_current, PeerHash::Known(hash(remote)))
             }
         });
-        let peers = (2..).zip(peers).collect();
-        let hash_check = HashCheck {
-            is_current: true,
-            own: local,
-            damage: None,
-            hashes: vec![hash(5)],
-            peer_responses: peers,
-        };
-        let actions = self.with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check));
-        actions.expect("a journal").iter().any(|action| matches!(action, Action::Stop(..)))
+        let hash_check = HashCheck { own: local, ..check_of(hash(5), (2..).zip(peers)) };
+        self.on_hash_check(hash_check).iter().any(|action| matches!(action, Action::Stop(..)))
     }
 }
 
@@ -392,13 +391,7 @@ fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
             peer_report: Some(report),
             ..peer_report(true, PeerHash::Known(hash(7)))
         };
-        let hashes = vec![hash(local)];
-        let peers = [(2, other)].into();
-        let hash_check =
-            HashCheck { is_current: true, hashes, peer_responses: peers, ..HashCheck::default() };
-        running
-            .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
-            .expect("a journal");
+        running.on_hash_check(check_of(hash(local), [(2, other)]));
         assert_eq!(running.monitor.last_result(), Some(expected_result));
     }
 }
@@ -417,14 +410,8 @@ fn a_result_is_on_the_disk_before_the_member_acts_on_it() {
 #[test]
 fn a_corrupted_member_does_not_return_to_a_majority_that_lacks_its_data() {
     let mut recovery = recovery(stopped_files(Some(Loss::Corruption)), 1);
-    let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-    let peers = [2, 3].map(|id| (url(id), peer_report(true, PeerHash::Future))).into();
-    let step = recovery.step(&Round {
-        elapsed: 9 * TIMEOUT,
-        answers: responses,
-        peer_responses: peers,
-        ..Round::default()
-    });
+    let round = round_with(&peer_report(true, PeerHash::Future));
+    let step = recovery.step(&Round { elapsed: 9 * TIMEOUT, ..round });
     assert!(matches!(step, Ok(Step::Wait(Blocker::OtherHistory))), "{step:?}");
 }
 
@@ -459,15 +446,8 @@ fn a_corrupted_voter_does_not_prove_that_the_healthy_ones_have_all_data() {
     ] {
         let mut running = RunningMember::new(stopped_files(None));
         running.hash_check(2, [(true, 5), (true, 5)]);
-        let peers = (2..).zip([quorate(true), quorate(true), quorate(false), last]).collect();
-        let hashes = vec![hash(5)];
-        let hash_check = HashCheck {
-            is_current: true,
-            own: local.clone(),
-            damage: None,
-            hashes,
-            peer_responses: peers,
-        };
+        let peers = (2..).zip([quorate(true), quorate(true), quorate(false), last]);
+        let hash_check = HashCheck { own: local.clone(), ..check_of(hash(5), peers) };
         for _ in 0..2 {
             let actions = running.with_facts(|monitor, facts| {
                 monitor.on_hash_check(MemberState { cluster: &five, ..facts }, hash_check.clone())
@@ -499,23 +479,14 @@ fn join(
     token: Option<&str>,
     list: &Cluster,
 ) -> Step {
-    let startup_config = StartupConfig {
-        name: "m4".to_owned(),
-        peer_urls: vec![url(at)],
-        is_founder,
-        is_standby: false,
-        others: vec![member(1)],
-        max_learners: 1,
-        patience: TIMEOUT,
-    };
+    let config = StartupConfig { peer_urls: vec![url(at)], is_founder, ..startup_config(4, &[1]) };
     let join = Join {
         incarnation: String::new(),
         is_wanted: true,
         seed: at,
         token: token.map(str::to_owned),
     };
-    let mut recovery =
-        StartupRecovery::new(&lock(&files), startup_config).expect("a clearance").with_join(join);
+    let mut recovery = recovery_with(files, config).with_join(join);
     let responses = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
     let peers = [1, 2, 3].map(|id| (url(id), peer_report(true, PeerHash::Compacted))).into();
     let round = Round { answers: responses, peer_responses: peers, ..Round::default() };
@@ -594,25 +565,15 @@ fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_i
     {
         let mut running = RunningMember::new(stopped_files(None));
         let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-        let peers = [(2, peer_report(false, PeerHash::Known(hash(remote))))].into();
-        let hash_check = HashCheck {
-            damage: corruption,
-            hashes: vec![hash(5)],
-            peer_responses: peers,
-            ..HashCheck::default()
-        };
-        let mut actions = running
-            .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check.clone()))
-            .expect("a journal");
+        let peers = [(2, peer_report(false, PeerHash::Known(hash(remote))))];
+        let hash_check =
+            HashCheck { is_current: false, damage: corruption, ..check_of(hash(5), peers) };
+        let mut actions = running.on_hash_check(hash_check.clone());
         for to in [2, 3] {
             running.monitor.hold_snapshot(raft::Message { to, ..raft::Message::default() });
         }
         actions.extend(running.with_facts(Monitor::poll).expect("a poll"));
-        actions.extend(
-            running
-                .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
-                .expect("a journal"),
-        );
+        actions.extend(running.on_hash_check(hash_check));
         assert!(!actions.iter().any(|action| matches!(action, Action::SendSnapshot(_))));
         let successors = actions.iter().find_map(|action| match action {
             Action::Consensus(replica::Event::Outvoted(ids)) => Some(ids.clone()),
@@ -628,20 +589,10 @@ fn a_snapshot_waits_for_some_more_hash_checks_if_a_voter_is_there_to_compare() {
         let mut running = RunningMember::new(stopped_files(None));
         let sent = (0..9).position(|_| {
             running.monitor.hold_snapshot(raft::Message { to: 3, ..raft::Message::default() });
-            let peers = [(2, peer_report(is_third_current, PeerHash::Compacted))].into();
-            let hashes = vec![KvHash { hash: 5, compact_revision: 0, revision: 9 }];
-            let hash_check = HashCheck {
-                is_current: true,
-                hashes,
-                peer_responses: peers,
-                ..HashCheck::default()
-            };
-            let actions =
-                running.with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check));
-            actions
-                .expect("a journal")
-                .iter()
-                .any(|action| matches!(action, Action::SendSnapshot(_)))
+            let peers = [(2, peer_report(is_third_current, PeerHash::Compacted))];
+            let hash = KvHash { hash: 5, compact_revision: 0, revision: 9 };
+            let actions = running.on_hash_check(check_of(hash, peers));
+            actions.iter().any(|action| matches!(action, Action::SendSnapshot(_)))
         });
         assert_eq!(sent, Some(expected));
     }

@@ -33,20 +33,12 @@ fn moved_from(voters: &[u64], mut cluster: Cluster) -> Cluster {
 }
 
 /// A member whose `--initial-cluster` names these others.
-fn startup_config(id: u64, named: &[u64]) -> StartupConfig {
-    StartupConfig {
-        name: format!("m{id}"),
-        peer_urls: vec![url(id)],
-        is_founder: false,
-        is_standby: id > 3,
-        others: named.iter().copied().map(member).collect(),
-        max_learners: 4,
-        patience: TIMEOUT,
-    }
+fn site_config(id: u64, named: &[u64]) -> StartupConfig {
+    StartupConfig { is_standby: id > 3, max_learners: 4, ..startup_config(id, named) }
 }
 
 fn wiped(id: u64, named: &[u64]) -> StartupRecovery<MemDisk> {
-    StartupRecovery::new(&lock(&empty_files()), startup_config(id, named)).expect("a clearance")
+    recovery_with(&empty_files(), site_config(id, named))
 }
 
 /// The cluster to which the member `local` makes its first proposal, or else what it waits for. All
@@ -179,8 +171,7 @@ fn a_voter_heals_while_the_standby_site_is_down() {
 #[test]
 fn a_member_without_a_journal_keeps_to_the_cluster_of_its_log() {
     let files = stopped_files(Some(Loss::Entries));
-    let recovery =
-        StartupRecovery::new(&lock(&files), startup_config(1, &[2, 3])).expect("a clearance");
+    let recovery = recovery_with(&files, site_config(1, &[2, 3]));
     let other = list(9, &[1, 2, 3], &[]);
     assert_eq!(outcome(recovery, 1, &[(&[2, 3], &other)], |_| {}), Err(Blocker::NoQuorum));
 }
@@ -201,8 +192,8 @@ fn a_member_heals_when_all_that_its_flags_name_have_left() {
     for now in [moved, new(&[4, 5, 6]), restored, still_standby] {
         assert_eq!(heal(4, &[1, 2, 3], &[(&[5, 6], &now)]), Ok(now.id()));
     }
-    let last_founder = StartupConfig { is_founder: true, ..startup_config(1, &[2, 3]) };
-    let recovery = StartupRecovery::new(&lock(&empty_files()), last_founder).expect("a clearance");
+    let last_founder = StartupConfig { is_founder: true, ..site_config(1, &[2, 3]) };
+    let recovery = recovery_with(&empty_files(), last_founder);
     assert_eq!(outcome(recovery, 1, &[(&[8, 9], &list(OLD, &[1, 8, 9], &[]))], |_| {}), Ok(OLD));
 }
 

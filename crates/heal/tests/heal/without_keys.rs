@@ -63,10 +63,7 @@ fn a_member_without_a_wal_is_replaced_beside_members_that_have_compacted_the_sam
         drop(Database::new(&files));
         let mut recovery = recovery(files, 1);
         [2, 3].into_iter().for_each(|id| recovery.on_call(id, 1, vec![url(id)]));
-        let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-        let peers = [2, 3].map(|id| (url(id), peer_report(true, PeerHash::Known(hash)))).into();
-        let step =
-            recovery.step(&Round { answers: responses, peer_responses: peers, ..Round::default() });
+        let step = recovery.step(&round_with(&peer_report(true, PeerHash::Known(hash))));
         assert_eq!(matches!(step, Ok(Step::Propose { .. })), is_replaced, "{step:?}");
     }
 }
@@ -79,16 +76,7 @@ fn a_compaction_at_the_confirmed_revision_is_no_corruption() {
         RunningMember { reader: database.store.reader(), ..RunningMember::new(files) };
     let mut hash_check = |hash, voters: &[u64]| {
         let peers = voters.iter().map(|id| (*id, peer_report(true, PeerHash::Known(hash))));
-        let peers = peers.collect();
-        let hash_check = HashCheck {
-            is_current: true,
-            hashes: vec![hash],
-            peer_responses: peers,
-            ..HashCheck::default()
-        };
-        running
-            .with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
-            .expect("a journal");
+        running.on_hash_check(check_of(hash, peers));
         running.monitor.last_result()
     };
     assert_eq!(hash_check(database.hash(), &[2, 3]), Some(HashCheckResult::Confirmed));

@@ -46,6 +46,15 @@ fn a_response_may_end_with_its_head_or_its_body() {
     assert_eq!(peer.written(), "< HEADERS 3\n< DATA 3 \"x\" END\n< HEADERS 5\n< DATA 5 \"\" END");
 }
 
+/// A peer whose stream 1 has its whole response, and whose request may go on for a second.
+fn peer_with_early_response() -> Peer {
+    let mut peer = Peer::new(&Config { linger_ms: 1000, ..Config::default() }, &[]);
+    peer.feed(&call(1, 0));
+    peer.server.send_headers(ONE, 200, &OK, true);
+    assert_eq!(peer.written(), "< HEADERS 1 END");
+    peer
+}
+
 fn exchange_at(peer: &mut Peer, now_ms: u64, bytes: &[u8]) -> String {
     peer.now_ms = now_ms;
     peer.exchange(bytes)
@@ -53,10 +62,7 @@ fn exchange_at(peer: &mut Peer, now_ms: u64, bytes: &[u8]) -> String {
 
 #[test]
 fn a_request_that_continues_after_its_response_is_eventually_reset() {
-    let mut peer = Peer::new(&Config { linger_ms: 1000, ..Config::default() }, &[]);
-    peer.feed(&call(1, 0));
-    peer.server.send_headers(ONE, 200, &OK, true);
-    assert_eq!(peer.written(), "< HEADERS 1 END");
+    let mut peer = peer_with_early_response();
     assert_eq!(exchange_at(&mut peer, 999, &data(1, 0, b"late")), "");
     assert_eq!(exchange_at(&mut peer, 1000, &[]), "< RST_STREAM 1 0");
     assert_eq!(exchange_at(&mut peer, 1001, &data(1, END_STREAM, b"later")), "");
@@ -65,10 +71,7 @@ fn a_request_that_continues_after_its_response_is_eventually_reset() {
 #[test]
 fn a_request_that_ends_after_its_response_is_not_reset() {
     for end in [data(1, END_STREAM, b"late"), reset(1, 8)] {
-        let mut peer = Peer::new(&Config { linger_ms: 1000, ..Config::default() }, &[]);
-        peer.feed(&call(1, 0));
-        peer.server.send_headers(ONE, 200, &OK, true);
-        assert_eq!(peer.written(), "< HEADERS 1 END");
+        let mut peer = peer_with_early_response();
         assert_eq!((peer.exchange(&end), peer.server.open_streams()), (String::new(), 0));
         assert_eq!(exchange_at(&mut peer, 5000, &[]), "");
     }
@@ -82,10 +85,7 @@ fn protocol_errors_after_a_response_reset_the_stream() {
         ([reset(1, 8), data(1, 0, b"late")].concat(), "< RST_STREAM 1 5"),
     ];
     for (violation, response) in violations {
-        let mut peer = Peer::new(&Config { linger_ms: 1000, ..Config::default() }, &[]);
-        peer.feed(&call(1, 0));
-        peer.server.send_headers(ONE, 200, &OK, true);
-        assert_eq!(peer.written(), "< HEADERS 1 END");
+        let mut peer = peer_with_early_response();
         assert_eq!(peer.exchange(&violation), response);
     }
 }

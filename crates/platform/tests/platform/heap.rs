@@ -16,6 +16,6 @@ fn the_memory_of_a_burst_returns_while_a_few_of_its_buffers_live() {
     let burst = black_box(vec![vec![1_u8; 32 << 10]; 2048]);
     let peak = anonymous_mib();
     let survivors: Vec<_> = burst.into_iter().step_by(64).collect();
-    testkit::eventually("less memory", || (anonymous_mib() + 32 < peak).then_some(()));
+    testkit::eventually("less memory", || anonymous_mib() + 32 < peak);
     black_box(survivors);
 }

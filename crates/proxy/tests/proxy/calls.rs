@@ -7,7 +7,7 @@ use client::relay::{Relay, Retry};
 use client::{Code, EtcdError, Put};
 use prost::Message as _;
 
-use crate::support::{Link, eventually, http_get, metric, proxy, run};
+use crate::support::{Link, eventually, http_get, metric, proxy, run, run_with_lagging};
 
 #[test]
 fn the_cache_serves_serializable_reads_until_the_key_changes() {
@@ -167,26 +167,17 @@ fn leased_keys_are_current_and_need_no_member() {
 
 #[test]
 fn ordering_rejects_an_older_revision() {
-    run(async |ahead| {
-        ahead.direct_client.put("k", "v").await?;
-        let ahead = ahead.member.clone();
-        // A second cluster stands for a member that lags behind.
-        let test = move || {
-            run(async |behind| {
-                let links =
-                    [Link::new(&ahead, true).await?, Link::new(&behind.member, false).await?];
-                let endpoints = format!("{},{}", links[0].address, links[1].address);
-                let (_, client) =
-                    proxy(&endpoints, &["--experimental-serializable-ordering"]).await?;
-                assert_eq!(client.get("k").serializable().await?.count, 1);
-                links[0].set_up(false);
-                links[1].set_up(true);
-                let error = client.get("k").serializable().await.expect_err("too old").to_string();
-                assert!(error.contains("no cluster members have a revision higher"), "{error}");
-                Ok(())
-            });
-        };
-        Ok(tokio::task::spawn_blocking(test).await?)
+    run_with_lagging(async |ahead, behind| {
+        let links =
+            [Link::new(&ahead.member, true).await?, Link::new(&behind.member, false).await?];
+        let endpoints = format!("{},{}", links[0].address, links[1].address);
+        let (_, client) = proxy(&endpoints, &["--experimental-serializable-ordering"]).await?;
+        assert_eq!(client.get("k").serializable().await?.count, 1);
+        links[0].set_up(false);
+        links[1].set_up(true);
+        let error = client.get("k").serializable().await.expect_err("too old").to_string();
+        assert!(error.contains("no cluster members have a revision higher"), "{error}");
+        Ok(())
     });
 }
 

@@ -15,10 +15,11 @@ use bytes::Bytes;
 use client::relay::{Relay, Retry};
 use prost::Message as _;
 use testkit::Port;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 
 use crate::support::{
-    Link, Result, Setup, WatchStream, eventually, method_count, proxy, run, watch_of,
+    Link, Result, Setup, WatchStream, eventually, method_count, proxy, run, run_with_lagging,
+    watch_of,
 };
 
 /// How many requests of a method have reached the member.
@@ -135,37 +136,27 @@ fn watchers_are_created_without_a_quorum() {
 
 #[test]
 fn a_watcher_starts_after_what_its_client_has_observed_unless_no_member_has_that() {
-    run(async |ahead| {
-        ahead.direct_client.put("k", "v").await?;
-        let ahead = ahead.member.clone();
-        // A second cluster stands for a member that lags behind, and then for a restored one.
-        let test = move || {
-            run(async |behind| {
-                let links =
-                    [Link::new(&ahead, true).await?, Link::new(&behind.member, true).await?];
-                let endpoints = format!("{},{}", links[0].address, links[1].address);
-                let (_, client) = proxy(&endpoints, &[]).await?;
-                for count in [0, 1] {
-                    eventually("a read at each member", async || {
-                        Ok(client.get("k").await?.count == count)
-                    })
-                    .await?;
-                }
-                for (is_up, revision) in [(true, 2), (true, 2), (true, 2), (false, 1)] {
-                    links[0].set_up(is_up);
-                    if !is_up {
-                        eventually("reads at the second member only", async || {
-                            Ok(client.get("k").await?.count + client.get("k").await?.count == 0)
-                        })
-                        .await?;
-                    }
-                    let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
-                    assert_eq!(created.header.unwrap_or_default().revision, revision);
-                }
-                Ok(())
-            });
-        };
-        Ok(spawn_blocking(test).await?)
+    // The second cluster also stands for a restored member.
+    run_with_lagging(async |ahead, behind| {
+        let links = [Link::new(&ahead.member, true).await?, Link::new(&behind.member, true).await?];
+        let endpoints = format!("{},{}", links[0].address, links[1].address);
+        let (_, client) = proxy(&endpoints, &[]).await?;
+        for count in [0, 1] {
+            eventually("a read at each member", async || Ok(client.get("k").await?.count == count))
+                .await?;
+        }
+        for (is_up, revision) in [(true, 2), (true, 2), (true, 2), (false, 1)] {
+            links[0].set_up(is_up);
+            if !is_up {
+                eventually("reads at the second member only", async || {
+                    Ok(client.get("k").await?.count + client.get("k").await?.count == 0)
+                })
+                .await?;
+            }
+            let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
+            assert_eq!(created.header.unwrap_or_default().revision, revision);
+        }
+        Ok(())
     });
 }
 

@@ -8,27 +8,18 @@ use client::Client;
 use client::relay::{Relay, Stream};
 use prost::Message as _;
 use testkit::Port;
-use tokio::task::spawn_blocking;
 
 use crate::security::add_users;
 use crate::support::{
-    Link, Result, Setup, WatchStream, connect, eventually, metric, proxy, run, started, watch_of,
+    Link, Result, Setup, WatchStream, eventually, metric, proxy, run, run_with_lagging, started,
+    watch_of,
 };
 
 /// Runs a test with two members, each of which has put `k` at revision 2.
 fn run_with_two(test: impl AsyncFnOnce(&Setup, &Setup) -> Result + Send + 'static) {
-    run(async |first| {
-        let member = first.member.clone();
-        let dir = first.dir.clone();
-        let with_second = move || {
-            run(async |second| {
-                let first = Setup { direct_client: connect(&member).await, member, dir };
-                first.direct_client.put("k", "v").await?;
-                second.direct_client.put("k", "v").await?;
-                test(&first, second).await
-            });
-        };
-        Ok(spawn_blocking(with_second).await?)
+    run_with_lagging(async |first, second| {
+        second.direct_client.put("k", "v").await?;
+        test(first, second).await
     });
 }
 

@@ -48,6 +48,23 @@ pub(crate) fn run_with(
     });
 }
 
+/// Runs a test with two single-member clusters, which stand for two members. Only the first has put
+/// `k`, at revision 2.
+pub(crate) fn run_with_lagging(test: impl AsyncFnOnce(&Setup, &Setup) -> Result + Send + 'static) {
+    run(async |first| {
+        let member = first.member.clone();
+        let dir = first.dir.clone();
+        let with_second = move || {
+            run(async |second| {
+                let first = Setup { direct_client: connect(&member).await, member, dir };
+                first.direct_client.put("k", "v").await?;
+                test(&first, second).await
+            });
+        };
+        Ok(tokio::task::spawn_blocking(with_second).await?)
+    });
+}
+
 /// Starts `grpc-proxy` or `gateway` on a free port, and returns its address.
 pub(crate) async fn start(kind: &str, endpoints: &str, flags: &[&str]) -> Result<String> {
     let args = [kind, "start", "--listen-addr=127.0.0.1:0", "--endpoints", endpoints];

@@ -8,6 +8,8 @@ use raft::{
     ReadOnlyOption, Snapshot, SnapshotMetadata,
 };
 
+use crate::persist;
+
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![
         10 => 0..8u64,
@@ -126,14 +128,7 @@ fn message() -> impl Strategy<Value = Message> {
 fn handle_ready(node: &mut RawNode<MemoryStorage>) {
     while node.has_ready() {
         let ready = node.ready();
-        let storage = node.storage_mut();
-        if let Some(snapshot) = &ready.snapshot {
-            storage.apply_snapshot(snapshot.clone()).expect("newer");
-        }
-        storage.append(&ready.entries);
-        if let Some(hard_state) = ready.hard_state {
-            storage.set_hard_state(hard_state);
-        }
+        persist(node, &ready);
         // This application rejects configuration changes, because the simulated peers could commit
         // impossible ones.
         node.advance(ready);

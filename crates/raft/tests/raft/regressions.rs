@@ -4,9 +4,11 @@
 use bytes::Bytes;
 use raft::{
     ConfState, Config, ConfigError, Entry, Error, HardState, LOCAL_APPEND_THREAD, MemoryStorage,
-    Message, MessageType, RawNode, ReadOnlyOption, ReadState, Ready, Snapshot, SnapshotMetadata,
+    Message, MessageType, RawNode, ReadOnlyOption, ReadState, Snapshot, SnapshotMetadata,
     StateType, Storage,
 };
+
+use crate::persist;
 
 type Node = RawNode<MemoryStorage>;
 
@@ -27,23 +29,13 @@ fn node(config: Config, voters: &[u64], learners: &[u64]) -> Node {
     RawNode::new(config, storage).expect("a valid configuration")
 }
 
-fn write(node: &mut Node, ready: &Ready) {
-    if let Some(snapshot) = &ready.snapshot {
-        node.storage_mut().apply_snapshot(snapshot.clone()).expect("newer");
-    }
-    node.storage_mut().append(&ready.entries);
-    if let Some(hard_state) = ready.hard_state {
-        node.storage_mut().set_hard_state(hard_state);
-    }
-}
-
 /// Handles all pending work; returns the messages and reads.
 fn drain_ready(node: &mut Node) -> (Vec<Message>, Vec<ReadState>) {
     let mut messages = Vec::new();
     let mut reads = Vec::new();
     while node.has_ready() {
         let ready = node.ready();
-        write(node, &ready);
+        persist(node, &ready);
         messages.extend(ready.messages.iter().cloned());
         reads.extend(ready.read_states.iter().cloned());
         node.advance(ready);

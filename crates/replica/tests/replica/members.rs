@@ -24,7 +24,7 @@ use replica::{
     Boot, ConfProposal, Effect, Event, INFLIGHT_MESSAGES_MAX, Options, Persist, Proposal, Replica,
 };
 
-fn options(id: u64, seed: u64) -> Options {
+pub(crate) fn options(id: u64, seed: u64) -> Options {
     Options {
         id,
         tick: Duration::from_millis(100),
@@ -50,12 +50,18 @@ fn member(id: u64, seed: u64) -> Replica {
 }
 
 fn member_with(options: Options) -> Replica {
-    let entry = Entry { term: 1, index: 1, ..Entry::default() };
+    member_of(options, &[1, 2, 3], &[])
+}
+
+fn member_of(options: Options, voters: &[u64], learners: &[u64]) -> Replica {
     let boot = Boot::Restart {
         hard_state: HardState { term: 1, vote: 0, commit: 1 },
         before_first: EntryId::default(),
-        entries: vec![entry],
-        conf_state: ConfState::from_voters(vec![1, 2, 3]),
+        entries: vec![Entry { term: 1, index: 1, ..Entry::default() }],
+        conf_state: ConfState {
+            learners: learners.to_vec(),
+            ..ConfState::from_voters(voters.to_vec())
+        },
         applied: 1,
     };
     Replica::new(options, boot).expect("a member")
@@ -111,8 +117,7 @@ fn leader(seed: u64) -> Replica {
 
 fn elect(mut replica: Replica) -> Replica {
     for _ in 0..20 {
-        let effects = step(&mut replica, Event::Tick);
-        settle(&mut replica, effects);
+        run(&mut replica, Event::Tick);
     }
     let vote = from(2, MessageType::VoteResp, 2);
     let effects = step(&mut replica, Event::Peer(vote));
@@ -150,8 +155,7 @@ fn leader_only_proposals_are_dropped_outside_their_term() {
     assert!(written.iter().any(|persist| persist.entries.iter().any(|e| e.data == "revoke")));
     // When another member leads, nothing is written, and nothing is forwarded to the new leader.
     let heartbeat = from(2, MessageType::Heartbeat, 3);
-    let effects = step(&mut replica, Event::Peer(heartbeat));
-    settle(&mut replica, effects);
+    run(&mut replica, Event::Peer(heartbeat));
     for term in [2, 3] {
         let effects = step(&mut replica, event(term));
         assert!(effects.is_empty(), "{effects:?}");
@@ -182,8 +186,7 @@ fn contexts_of_reads_are_of_one_member_and_one_start() {
     let context = |id, seed| {
         let mut follower = member(id, seed);
         let heartbeat = Message { to: id, ..from(2, MessageType::Heartbeat, 2) };
-        let effects = step(&mut follower, Event::Peer(heartbeat));
-        settle(&mut follower, effects);
+        run(&mut follower, Event::Peer(heartbeat));
         let effects = step(&mut follower, Event::Read { id: 1 });
         let context = effects.into_iter().find_map(|effect| match effect {
             Effect::Send(m) if m.msg_type == MessageType::ReadIndex => {
@@ -262,8 +265,7 @@ fn a_change_that_a_snapshot_has_overtaken_is_left_out() {
 
     let conf_changes = vec![(2, change.to_v2())];
     let applied = Event::Applied { index: 2, conf_changes, snapshot: None };
-    let effects = step(&mut follower, applied);
-    settle(&mut follower, effects);
+    run(&mut follower, applied);
     let state = follower.describe();
     assert!(!state.contains("[4 "), "member 4 is back: {state}");
 }
@@ -329,8 +331,7 @@ fn stall(stored_by: &[u64], ticks: u32, stores: bool) -> Vec<(MessageType, u64)>
         Event::Peer(Message { index, ..response })
     };
     for id in [2, 3] {
-        let effects = step(&mut replica, stored(id, 2));
-        settle(&mut replica, effects);
+        run(&mut replica, stored(id, 2));
     }
     let data = Bytes::from_static(b"a");
     let mut writing = step(&mut replica, Event::Propose(vec![Proposal { id: 1, data }]));
@@ -411,8 +412,7 @@ fn probes_do_not_pile_up_behind_a_stalled_disk() {
 fn the_applied_index_is_awaited_only_while_something_depends_on_it() {
     let mut follower = member(1, 7);
     assert!(follower.awaits_applied(), "an election may depend on it");
-    let effects = step(&mut follower, Event::Peer(append(1, 2, 2)));
-    settle(&mut follower, effects);
+    run(&mut follower, Event::Peer(append(1, 2, 2)));
     assert!(!follower.awaits_applied(), "nothing waits for the committed entry");
 
     let request = step(&mut follower, Event::Read { id: 5 })
@@ -460,11 +460,9 @@ fn a_change_of_the_members_waits_for_a_leader() {
         let mut follower = member(1, 7);
         step(&mut follower, event());
         for _ in 0..ticks {
-            let effects = step(&mut follower, Event::Tick);
-            settle(&mut follower, effects);
+            run(&mut follower, Event::Tick);
         }
-        let effects = step(&mut follower, Event::Peer(append(1, 100, 2)));
-        settle(&mut follower, effects);
+        run(&mut follower, Event::Peer(append(1, 100, 2)));
         let applied = Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None };
         let effects = step(&mut follower, applied);
         let is_found = sent(&effects).contains(&(MessageType::Prop, 2));
@@ -503,8 +501,7 @@ fn assert_log_ends_at(replica: &Replica, last: u64) {
 fn a_follower_takes_no_entries_while_its_database_is_behind() {
     let mut follower = member(1, 7);
     for index in 1..20 {
-        let effects = step(&mut follower, large_append(index, index + 1));
-        settle(&mut follower, effects);
+        run(&mut follower, large_append(index, index + 1));
     }
     assert_log_ends_at(&follower, 4);
     let probe = Message { index: 4, log_term: 2, commit: 20, ..from(2, MessageType::App, 2) };
@@ -594,8 +591,7 @@ fn a_follower_takes_no_entries_while_its_log_is_behind() {
 fn uncommitted_entries_do_not_stop_a_follower() {
     let mut follower = member(1, 7);
     for index in 1..20 {
-        let effects = step(&mut follower, large_append(index, 1));
-        settle(&mut follower, effects);
+        run(&mut follower, large_append(index, 1));
     }
     assert_log_ends_at(&follower, 20);
 }

@@ -5,13 +5,12 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{
     ConfChange, ConfState, Entry, EntryId, EntryType, HardState, Message, MessageType, Peer,
 };
-use replica::{Boot, Effect, Event, INFLIGHT_MESSAGES_MAX, Options, Proposal, Replica};
+use replica::{Boot, Effect, Event, Options, Proposal, Replica};
 
 #[derive(Default)]
 struct Member {
@@ -24,23 +23,7 @@ struct Member {
 }
 
 fn options() -> Options {
-    Options {
-        id: 1,
-        tick: Duration::from_millis(100),
-        leader_priority: 0,
-        hands_over_when_slow: true,
-        election_ticks: 10,
-        pre_vote: true,
-        change_ticks: 70,
-        catchup_entries: 2,
-        cache_bytes: 1 << 20,
-        log_bytes: None,
-        inflight_messages_max: INFLIGHT_MESSAGES_MAX,
-        seed: 7,
-        leases: lease::Reader::default(),
-        lease_checkpoint: false,
-        log_level: None,
-    }
+    Options { pre_vote: true, catchup_entries: 2, log_bytes: None, ..crate::members::options(1, 7) }
 }
 
 impl Member {

@@ -1,11 +1,13 @@
 //! Tests which users may call which methods while authentication is on.
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::RequestRange;
 use api::service::{Kind, Method, SERVICES};
 use api::{v3electionpb, v3lockpb};
 use prost::Message;
+use testkit::kv;
 
-use crate::auth::{Users, put};
+use crate::auth::Users;
 use crate::client::{Client, PUT, RANGE, TXN, WATCH, frame};
 use crate::member::{Member, limits};
 
@@ -98,11 +100,7 @@ fn request(path: &str) -> Vec<u8> {
             pb::TxnRequest { compare: vec![compare], ..Default::default() }.encode_to_vec()
         }
         "Watch" if path.contains("Health") => Vec::new(),
-        "Watch" => {
-            let create = pb::WatchCreateRequest { key, range_end: end, ..Default::default() };
-            let union = pb::watch_request::RequestUnion::CreateRequest(create);
-            pb::WatchRequest { request_union: Some(union) }.encode_to_vec()
-        }
+        "Watch" => kv::watch(key, end, 0).encode_to_vec(),
         "LeaseGrant" => pb::LeaseGrantRequest { ttl: 60, id: 0 }.encode_to_vec(),
         "LeaseRevoke" => pb::LeaseRevokeRequest { id: LEASE }.encode_to_vec(),
         "LeaseKeepAlive" => pb::LeaseKeepAliveRequest { id: LEASE }.encode_to_vec(),
@@ -209,7 +207,7 @@ async fn a_range_that_begins_at_a_permitted_key_shows_no_other() {
     let member = Member::start();
     let users = Users::enabled(&member).await;
     for key in ["a", "k", "z"] {
-        users.root(PUT, &put(key)).await;
+        users.root(PUT, &kv::put(key, "v")).await;
     }
     let headers = [("authorization", users.bob.as_str())];
     for (key, end, expected) in [
@@ -220,19 +218,9 @@ async fn a_range_that_begins_at_a_permitted_key_shows_no_other() {
         ("\0", "\0", "permission denied"),
         ("a", "l", "permission denied"),
     ] {
-        let first: bytes::Bytes = key.into();
-        let end: bytes::Bytes = end.into();
-        let range =
-            pb::RangeRequest { key: first.clone(), range_end: end.clone(), ..Default::default() };
-        let get = pb::request_op::Request::RequestRange(range.clone());
-        let txn = pb::TxnRequest {
-            success: vec![pb::RequestOp { request: Some(get) }],
-            ..Default::default()
-        };
-        let create =
-            pb::WatchCreateRequest { key: first, range_end: end.clone(), ..Default::default() };
-        let union = pb::watch_request::RequestUnion::CreateRequest(create);
-        let watch = pb::WatchRequest { request_union: Some(union) };
+        let range = kv::range(key, end);
+        let txn = kv::txn([RequestRange(range.clone())]);
+        let watch = kv::watch(key, end, 0);
         let check = |what: &str, count: Option<usize>, error: &str| {
             let text = count.map_or_else(|| error.to_owned(), |count| count.to_string());
             assert!(text.ends_with(expected), "{what} {key:?} {end:?}: {text}");

@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
 use rpc::Limits;
-use testkit::eventually_async;
+use testkit::{eventually_async, kv};
 
-use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
+use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get, put_bytes};
 use crate::deadlines::{fill, get_all, settle, sum};
 use crate::member::{Member, limits};
 
@@ -15,10 +16,6 @@ const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
 const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 const BUSY: &str = "2 etcdserver: too many requests";
 const MEGABYTE: usize = 1_000_000;
-
-fn put(bytes: usize) -> pb::PutRequest {
-    pb::PutRequest { key: "k".into(), value: vec![b'x'; bytes].into(), ..Default::default() }
-}
 
 /// Limits that make a test independent of timing: no write times out, and the memory limit keeps
 /// the window from growing.
@@ -38,9 +35,7 @@ pub(crate) async fn send(
     let expected = received() + count;
     let mut calls = Vec::new();
     for _ in 0..count {
-        let mut call = client.open(path, &[]).await;
-        call.send_bytes(frame(request), true);
-        calls.push(call);
+        calls.push(client.start(path, &[], frame(request)).await);
     }
     eventually_async("the member to receive the requests", async || received() >= expected).await;
     calls
@@ -69,9 +64,9 @@ async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
     let heavy = Client::connect(member.address).await;
     let light = Client::connect(member.address).await;
     member.mock.pause();
-    let large = send(&member, &heavy, PUT, &put(MEGABYTE), 6).await;
+    let large = send(&member, &heavy, PUT, &put_bytes(MEGABYTE), 6).await;
     assert_eq!(in_flight(&member), 2);
-    let small = send(&member, &light, PUT, &put(1), 1).await;
+    let small = send(&member, &light, PUT, &put_bytes(1), 1).await;
     assert_eq!(in_flight(&member), 3);
     member.mock.resume();
     let small = revisions(small).await[0];
@@ -86,8 +81,8 @@ async fn large_writes_wait_for_the_file_and_small_ones_do_not() {
     let heavy = Client::connect(member.address).await;
     let light = Client::connect(member.address).await;
     member.state.set_unwritten_bytes(100 * MEGABYTE);
-    let large = send(&member, &heavy, PUT, &put(MEGABYTE), 1).await;
-    assert_eq!(light.call(PUT, &put(10_000)).await.code, 0);
+    let large = send(&member, &heavy, PUT, &put_bytes(MEGABYTE), 1).await;
+    assert_eq!(light.call(PUT, &put_bytes(10_000)).await.code, 0);
     assert_eq!(member.mock.request_counts().0, 1);
     member.state.set_unwritten_bytes(0);
     assert_eq!(revisions(large).await.len(), 1);
@@ -106,9 +101,7 @@ async fn writes_with_ranges_are_charged_for_their_time() {
     for (client, key, range_end, unknown) in [(&first, "a", "b", 20), (&second, "k", "l", 8)] {
         let compare =
             pb::Compare { key: key.into(), range_end: range_end.into(), ..Default::default() };
-        let request = Some(pb::request_op::Request::RequestPut(put(1)));
-        let success = vec![pb::RequestOp { request }];
-        let txn = pb::TxnRequest { compare: vec![compare], success, ..Default::default() };
+        let txn = pb::TxnRequest { compare: vec![compare], ..kv::txn([RequestPut(put_bytes(1))]) };
         for (apply_time, expected) in
             [(None, unknown), (Some(Duration::ZERO), 20), (Some(Duration::from_secs(1)), 2)]
         {
@@ -134,8 +127,7 @@ async fn only_the_deletion_of_many_keys_is_assumed_to_take_time() {
     member.mock.pause();
     for (key, range_end, expected) in [("a", "b", 20), ("k", "l", 20 + 8)] {
         let client = Client::connect(member.address).await;
-        let delete =
-            pb::DeleteRangeRequest { key: key.into(), range_end: range_end.into(), prev_kv: false };
+        let delete = kv::delete(key, range_end);
         send(&member, &client, "/etcdserverpb.KV/DeleteRange", &delete, 20).await;
         assert_eq!(in_flight(&member), expected, "{key}");
     }
@@ -144,11 +136,10 @@ async fn only_the_deletion_of_many_keys_is_assumed_to_take_time() {
 
 #[tokio::test]
 async fn the_window_grows_while_consensus_does_not_respond() {
-    let member =
-        Member::with_limits(Limits { proposal_bytes_max: 256 << 20, ..no_timeout_limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) =
+        Member::with_client(Limits { proposal_bytes_max: 256 << 20, ..no_timeout_limits() }).await;
     member.mock.pause();
-    let calls = send(&member, &client, PUT, &put(MEGABYTE), 10).await;
+    let calls = send(&member, &client, PUT, &put_bytes(MEGABYTE), 10).await;
     eventually_async("all writes to be proposed", async || in_flight(&member) >= 10).await;
     member.mock.resume();
     revisions(calls).await;
@@ -156,11 +147,10 @@ async fn the_window_grows_while_consensus_does_not_respond() {
 
 #[tokio::test]
 async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
-    let member = Member::with_limits(no_timeout_limits());
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::with_client(no_timeout_limits()).await;
     member.mock.set_idle(true);
     member.state.committed.store(6000, Ordering::Relaxed);
-    let delayed = send(&member, &client, PUT, &put(1), 1).await;
+    let delayed = send(&member, &client, PUT, &put_bytes(1), 1).await;
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
     assert_eq!(in_flight(&member), 0);
     assert_eq!(member.mock.request_counts().0, 0);
@@ -175,12 +165,11 @@ async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
 async fn a_write_that_waits_too_long_in_the_queue_is_rejected_and_has_no_effect() {
     let disk_timeout = Duration::from_millis(100);
     let election_timeout = Duration::ZERO;
-    let member =
-        Member::with_limits(Limits { disk_timeout, election_timeout, ..no_timeout_limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) =
+        Member::with_client(Limits { disk_timeout, election_timeout, ..no_timeout_limits() }).await;
     member.mock.set_idle(true);
     member.state.committed.store(6000, Ordering::Relaxed);
-    assert_eq!(client.call(PUT, &put(1)).await.error(), BUSY);
+    assert_eq!(client.call(PUT, &put_bytes(1)).await.error(), BUSY);
     assert_eq!(client.call(REVOKE, &()).await.error(), BUSY);
     member.state.committed.store(0, Ordering::Relaxed);
     let read = pb::RangeRequest { serializable: true, ..get() };
@@ -190,8 +179,8 @@ async fn a_write_that_waits_too_long_in_the_queue_is_rejected_and_has_no_effect(
 
 #[tokio::test]
 async fn a_revocation_with_priority_passes_the_queue() {
-    let member = Member::with_limits(Limits { priority_request: true, ..no_timeout_limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) =
+        Member::with_client(Limits { priority_request: true, ..no_timeout_limits() }).await;
     member.mock.set_idle(true);
     member.state.committed.store(6000, Ordering::Relaxed);
     assert_eq!(client.call(REVOKE, &()).await.error(), "5 etcdserver: requested lease not found");
@@ -199,13 +188,12 @@ async fn a_revocation_with_priority_passes_the_queue() {
 
 #[tokio::test]
 async fn a_write_whose_client_gives_up_leaves_the_queue() {
-    let member = Member::with_limits(no_timeout_limits());
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::with_client(no_timeout_limits()).await;
     member.state.set_unwritten_bytes(100 * MEGABYTE);
-    send(&member, &client, PUT, &put(MEGABYTE), 3).await.into_iter().for_each(Call::reset);
+    send(&member, &client, PUT, &put_bytes(MEGABYTE), 3).await.into_iter().for_each(Call::reset);
     settle(&member).await;
     member.state.set_unwritten_bytes(0);
-    assert_eq!(client.call(PUT, &put(MEGABYTE)).await.code, 0);
+    assert_eq!(client.call(PUT, &put_bytes(MEGABYTE)).await.code, 0);
     assert_eq!(member.mock.request_counts().0, 1);
 }
 
@@ -216,8 +204,8 @@ async fn one_connection_cannot_take_all_the_memory_for_waiting_writes() {
     let heavy = Client::connect(member.address).await;
     let other = Client::connect(member.address).await;
     member.mock.pause();
-    let flood = send(&member, &heavy, PUT, &put(MEGABYTE), 12).await;
-    let single = send(&member, &other, PUT, &put(MEGABYTE), 1).await;
+    let flood = send(&member, &heavy, PUT, &put_bytes(MEGABYTE), 12).await;
+    let single = send(&member, &other, PUT, &put_bytes(MEGABYTE), 1).await;
     member.mock.resume();
     assert_eq!(revisions(single).await.len(), 1);
     let mut rejected = 0;
@@ -230,23 +218,22 @@ async fn one_connection_cannot_take_all_the_memory_for_waiting_writes() {
 
 #[tokio::test]
 async fn the_bytes_of_waiting_writes_are_limited_without_a_leader() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 25_000, ..no_timeout_limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) =
+        Member::with_client(Limits { proposal_bytes_max: 25_000, ..no_timeout_limits() }).await;
     let leader = member.state.leader.swap(0, Ordering::Relaxed);
-    let waiting = send(&member, &client, PUT, &put(10_000), 2).await;
-    assert_eq!(client.call(PUT, &put(10_000)).await.error(), BUSY);
+    let waiting = send(&member, &client, PUT, &put_bytes(10_000), 2).await;
+    assert_eq!(client.call(PUT, &put_bytes(10_000)).await.error(), BUSY);
     member.state.leader.store(leader, Ordering::Relaxed);
     assert_eq!(revisions(waiting).await.len(), 2);
-    assert_eq!(client.call(PUT, &put(10_000)).await.code, 0);
+    assert_eq!(client.call(PUT, &put_bytes(10_000)).await.code, 0);
 }
 
 #[tokio::test]
 async fn the_bytes_of_waiting_reads_are_limited_with_a_reserve_for_small_ones() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..no_timeout_limits() });
-    let client = Client::connect(member.address).await;
-    let large = pb::RangeRequest { key: vec![b'k'; 12_000].into(), ..Default::default() };
-    let request = Some(pb::request_op::Request::RequestRange(large.clone()));
-    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    let (member, client) =
+        Member::with_client(Limits { proposal_bytes_max: 40_000, ..no_timeout_limits() }).await;
+    let large = kv::range(vec![b'k'; 12_000], "");
+    let txn = kv::txn([RequestRange(large.clone())]);
     member.mock.pause();
     let mut waiting = send(&member, &client, RANGE, &large, 1).await;
     waiting.extend(send(&member, &client, TXN, &txn, 1).await);
@@ -255,7 +242,7 @@ async fn the_bytes_of_waiting_reads_are_limited_with_a_reserve_for_small_ones() 
     waiting.extend(send(&member, &client, RANGE, &get(), 1).await);
     // Each of these gets its own event loop iteration.
     let mut flood = Vec::new();
-    let small = pb::RangeRequest { key: vec![b'k'; 1000].into(), ..Default::default() };
+    let small = kv::range(vec![b'k'; 1000], "");
     for _ in 0..20 {
         flood.extend(send(&member, &client, RANGE, &small, 1).await);
     }
@@ -273,11 +260,7 @@ async fn a_long_read_only_transaction_returns_the_kvs_of_its_range() {
     fill(&client).await;
     let expected = client.call(RANGE, &get_all()).await.ok::<pb::RangeResponse>();
     for serializable in [true, false] {
-        let request = Some(pb::request_op::Request::RequestRange(pb::RangeRequest {
-            serializable,
-            ..get_all()
-        }));
-        let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+        let txn = kv::txn([RequestRange(pb::RangeRequest { serializable, ..get_all() })]);
         let response =
             client.call(TXN, &txn).await.ok::<pb::TxnResponse>().responses.remove(0).response;
         assert!(

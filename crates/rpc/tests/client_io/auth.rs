@@ -8,7 +8,7 @@ use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb as pb;
 use prost::Message;
 use rpc::LoginOptions;
-use testkit::{PATIENCE, in_time, must, process};
+use testkit::{PATIENCE, Scratch, in_time, kv, must, process};
 use tokio::task::JoinSet;
 
 use crate::client::{CallResult, Client, PUT, RANGE, frame};
@@ -24,40 +24,26 @@ pub(crate) struct Users {
     pub(crate) bob: String,
 }
 
-pub(crate) fn put(key: &str) -> pb::PutRequest {
-    pb::PutRequest { key: key.to_owned().into(), value: "v".into(), ..Default::default() }
-}
-
 async fn create_users(client: &Client) {
-    let call = async |path: &str, message: &dyn Encoded| {
+    let call = async |path: &str, body| {
         let path = format!("/etcdserverpb.Auth/{path}");
-        let response = client.call_with(&path, &[], message.frame()).await;
+        let response = client.call_with(&path, &[], body).await;
         assert_eq!(response.error(), "0 ", "{path}");
     };
     for name in ["root", "alice", "bob"].map(str::to_owned) {
         let password = name.clone();
-        call("UserAdd", &pb::AuthUserAddRequest { name, password, ..Default::default() }).await;
+        call("UserAdd", frame(&pb::AuthUserAddRequest { name, password, ..Default::default() }))
+            .await;
     }
-    call("RoleAdd", &pb::AuthRoleAddRequest { name: "keys".to_owned() }).await;
+    call("RoleAdd", frame(&pb::AuthRoleAddRequest { name: "keys".to_owned() })).await;
     let perm = Some(Permission { perm_type: 2, key: "k".into(), range_end: "l".into() });
     let grant = pb::AuthRoleGrantPermissionRequest { name: "keys".to_owned(), perm };
-    call("RoleGrantPermission", &grant).await;
+    call("RoleGrantPermission", frame(&grant)).await;
     for (user, role) in [("root", "root"), ("bob", "keys")] {
         let grant = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-        call("UserGrantRole", &grant).await;
+        call("UserGrantRole", frame(&grant)).await;
     }
-    call("AuthEnable", &pb::AuthEnableRequest {}).await;
-}
-
-/// A message of any type.
-trait Encoded {
-    fn frame(&self) -> bytes::Bytes;
-}
-
-impl<M: Message> Encoded for M {
-    fn frame(&self) -> bytes::Bytes {
-        frame(self)
-    }
+    call("AuthEnable", frame(&pb::AuthEnableRequest {})).await;
 }
 
 async fn try_authenticate(client: &Client, name: &str, password: &str) -> CallResult {
@@ -70,7 +56,7 @@ async fn authenticate(client: &Client, name: &str) -> String {
 }
 
 async fn get(client: &Client, token: &str, key: &str) -> String {
-    let get = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
+    let get = kv::range(key, "");
     let response = client.call_with(RANGE, &[("token", token)], frame(&get)).await;
     response.error()
 }
@@ -178,7 +164,7 @@ async fn a_grant_replaces_the_permission_for_its_range() {
     };
     let as_bob = [("token", users.bob.as_str())];
     let may_read_and_write = async || {
-        let written = users.client.call_with(PUT, &as_bob, frame(&put("m1"))).await;
+        let written = users.client.call_with(PUT, &as_bob, frame(&kv::put("m1", "v"))).await;
         [get(&users.client, &users.bob, "m1").await == "0 ", written.code == 0]
     };
     // An entry compares the grant only with this permission, which has the same key.
@@ -209,18 +195,17 @@ async fn a_grant_replaces_the_permission_for_its_range() {
     assert_eq!(get(&users.client, &users.bob, "m").await, "0 ");
 }
 
-/// Starts a member that gives out signed tokens. `test` names the file with its key.
+/// Starts a member that gives out signed tokens. `test` names the directory of its key.
 pub(crate) fn member_with_signed_tokens(test: &str) -> Member {
-    let secret = std::env::temp_dir().join(format!("quorate-{test}-{}", std::process::id()));
+    let scratch = Scratch::new(test);
+    let secret = scratch.join("secret");
     std::fs::write(&secret, "a secret").expect("a file");
     let options = LoginOptions {
         auth_token: format!("jwt,sign-method=HS512,priv-key={}", secret.display()),
         bcrypt_cost: 4,
         ..LoginOptions::default()
     };
-    let member = Member::with_auth(limits(), &options);
-    std::fs::remove_file(secret).expect("it was read");
-    member
+    Member::with_auth(limits(), &options)
 }
 
 #[tokio::test]
@@ -264,8 +249,8 @@ async fn concurrent_authentications_block_no_other_request() {
         let fill_queue = async {
             while calls.try_join_next().is_none_or(|error| error.expect("no panic") != rejection) {
                 for _ in 0..8 {
-                    let mut call = client.open("/etcdserverpb.Auth/Authenticate", &[]).await;
-                    call.send_bytes(request.clone(), true);
+                    let call =
+                        client.start("/etcdserverpb.Auth/Authenticate", &[], request.clone()).await;
                     calls.spawn(async move { call.result().await.error() });
                 }
                 assert_eq!(get(&client, &users.bob, "k").await, "0 ");

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::SocketAddr;
 
-use api::etcdserverpb::RangeRequest;
+use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
 use prost::Message;
 pub(crate) use testkit::grpc::frame;
 use testkit::grpc::{Connection, Encoded, Failure, Windows};
-use testkit::in_time;
+use testkit::{in_time, kv};
 use tokio::net::TcpStream;
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -20,7 +20,12 @@ pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// The request for the key `k`.
 pub(crate) fn get() -> RangeRequest {
-    RangeRequest { key: "k".into(), ..Default::default() }
+    kv::range("k", "")
+}
+
+/// A put of the key `k` with a value of this size.
+pub(crate) fn put_bytes(bytes: usize) -> PutRequest {
+    kv::put("k", vec![b'x'; bytes])
 }
 
 /// A client with one connection.
@@ -87,9 +92,14 @@ impl Client {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> CallResult {
+        self.start(path, headers, body).await.result().await
+    }
+
+    /// Opens a call, and sends the whole body of its request.
+    pub(crate) async fn start(&self, path: &str, headers: &[(&str, &str)], body: Bytes) -> Call {
         let mut call = self.open(path, headers).await;
         call.send_bytes(body, true);
-        call.result().await
+        call
     }
 }
 

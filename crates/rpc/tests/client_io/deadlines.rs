@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
 use api::service::Rpc;
 use api::v3electionpb::{LeaderKey, ResignRequest};
-use pb::watch_request::RequestUnion;
-use testkit::eventually_async;
+use testkit::{eventually_async, kv};
 
 use crate::admission::send;
 use crate::client::{Call, Client, End, PUT, RANGE, TXN, WATCH, frame, get, metrics};
@@ -35,13 +35,7 @@ pub(crate) fn get_all() -> pb::RangeRequest {
 pub(crate) async fn fill(client: &Client) {
     let keys: Vec<usize> = (0..KEY_COUNT).collect();
     for keys in keys.chunks(100) {
-        let put = |key: &usize| {
-            let key = format!("k{key:05}").into();
-            let put = pb::PutRequest { key, value: "v".into(), ..Default::default() };
-            let request = Some(pb::request_op::Request::RequestPut(put));
-            pb::RequestOp { request }
-        };
-        let txn = pb::TxnRequest { success: keys.iter().map(put).collect(), ..Default::default() };
+        let txn = kv::txn(keys.iter().map(|key| RequestPut(kv::put(format!("k{key:05}"), "v"))));
         assert_eq!(client.call(TXN, &txn).await.code, 0);
     }
 }
@@ -65,13 +59,8 @@ pub(crate) async fn settle(member: &Member) {
 #[tokio::test]
 async fn a_late_result_from_consensus_is_not_returned() {
     let (member, client) = Member::start_with_client().await;
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-    let txn = pb::TxnRequest {
-        success: vec![pb::RequestOp {
-            request: Some(pb::request_op::Request::RequestRange(get())),
-        }],
-        ..Default::default()
-    };
+    let put = kv::put("k", "");
+    let txn = kv::txn([RequestRange(get())]);
     member.mock.pause();
     let (range, stream, read_only, written) = tokio::join!(
         client.call_with(RANGE, &SHORT_TIMEOUT, frame(&get())),
@@ -95,12 +84,11 @@ async fn a_late_result_from_consensus_is_not_returned() {
 #[tokio::test]
 async fn a_proposed_write_does_not_end_with_a_context_error() {
     let (member, client) = Member::start_with_client().await;
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let put = kv::put("k", "");
     // The first field of many requests is a key or a name, and that of others is a number.
     let named = frame(&put);
     let numbered = frame(&pb::LeaseRevokeRequest { id: 60 });
-    let success = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }];
-    let txn = frame(&pb::TxnRequest { success, ..Default::default() });
+    let txn = frame(&kv::txn([RequestPut(put)]));
     let leader = Some(LeaderKey { key: "k".into(), lease: 1, ..Default::default() });
     let of_leader = frame(&ResignRequest { leader });
     member.mock.pause();
@@ -120,8 +108,7 @@ async fn a_proposed_write_does_not_end_with_a_context_error() {
         (Rpc::ElectionProclaim, &of_leader),
         (Rpc::ElectionResign, &of_leader),
     ] {
-        let mut call = client.open(rpc.method().path, &SHORT_TIMEOUT).await;
-        call.send_bytes(request.clone(), true);
+        let call = client.start(rpc.method().path, &SHORT_TIMEOUT, request.clone()).await;
         calls.push((rpc, call));
     }
     for (rpc, call) in calls {
@@ -134,8 +121,7 @@ async fn a_proposed_write_does_not_end_with_a_context_error() {
 async fn a_stream_ends_at_its_deadline() {
     let member = Member::with_stopped_clock(limits());
     let client = Client::connect(member.address).await;
-    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
-    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let create = kv::watch("k", "", 0);
     for path in [WATCH, "/etcdserverpb.Lease/LeaseKeepAlive", "/grpc.health.v1.Health/Watch"] {
         let mut call = client.open(path, &SHORT_TIMEOUT).await;
         if path == WATCH {
@@ -211,8 +197,7 @@ async fn assert_read_no_further(
 ) {
     let (member, client, gate) = start_gated().await;
     gate.close();
-    let mut call = client.open(RANGE, headers).await;
-    call.send_bytes(frame(&get_all()), true);
+    let call = client.start(RANGE, headers, frame(&get_all())).await;
     gate.wait_for_read().await;
     end_call(&member, call).await;
     settle(&member).await;

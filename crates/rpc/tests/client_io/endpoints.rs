@@ -2,6 +2,7 @@ use std::io::{Read as _, Write as _};
 use std::sync::atomic::Ordering;
 
 use api::etcdserverpb as pb;
+use testkit::kv;
 
 use crate::client::{Client, PUT, metrics};
 use crate::member::{Member, read_until_closed};
@@ -189,7 +190,7 @@ fn livez_and_readyz() {
 #[tokio::test]
 async fn metrics_count_calls() {
     let (member, client) = Member::start_with_client().await;
-    let put = pb::PutRequest { key: "a".into(), ..Default::default() };
+    let put = kv::put("a", "");
     for _ in 0..3 {
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
@@ -240,7 +241,7 @@ async fn extensive_metrics_have_the_time_of_each_call() {
     let member = Member::start();
     member.metrics.measure_calls();
     let client = Client::connect(member.address).await;
-    let put = pb::PutRequest { key: "a".into(), ..Default::default() };
+    let put = kv::put("a", "");
     assert_eq!(client.call(PUT, &put).await.code, 0);
     assert_eq!(client.call(PUT, &pb::PutRequest::default()).await.code, 3);
     let (_, _, text) = get_endpoint(&member, "GET", "/metrics");

@@ -8,9 +8,9 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
-use testkit::{eventually, eventually_async};
+use testkit::{eventually, eventually_async, kv};
 
-use crate::client::{Call, Client, PREFACE, PUT, RANGE, frame, raw_call};
+use crate::client::{Call, Client, PREFACE, PUT, RANGE, frame, put_bytes, raw_call};
 use crate::member::{Member, limits, read_until_closed};
 
 fn get() -> pb::RangeRequest {
@@ -18,9 +18,7 @@ fn get() -> pb::RangeRequest {
 }
 
 async fn put(client: &Client, bytes: usize) {
-    let value = vec![b'x'; bytes].into();
-    let put = pb::PutRequest { key: "k".into(), value, ..Default::default() };
-    assert_eq!(client.call(PUT, &put).await.code, 0);
+    assert_eq!(client.call(PUT, &put_bytes(bytes)).await.code, 0);
 }
 
 /// A call whose message was sent only in part.
@@ -176,19 +174,13 @@ async fn the_calls_of_all_reactors_count_against_one_limit() {
 
 #[tokio::test]
 async fn the_memory_of_waiting_changes_is_limited() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 25_000, ..limits() });
-    let client = Client::connect(member.address).await;
-    let put = |bytes| pb::PutRequest {
-        key: "k".into(),
-        value: vec![0; bytes].into(),
-        ..Default::default()
-    };
+    let (member, client) =
+        Member::with_client(Limits { proposal_bytes_max: 25_000, ..limits() }).await;
+
     member.mock.pause();
     let mut calls = Vec::new();
     for bytes in [10_000, 10_000, 10, 10_000] {
-        let mut call = client.open(PUT, &[]).await;
-        call.send_bytes(frame(&put(bytes)), true);
-        calls.push(call);
+        calls.push(client.start(PUT, &[], frame(&put_bytes(bytes))).await);
         assert_eq!(client.call(RANGE, &get()).await.code, 0);
     }
     let rejected = calls.pop().expect("four").result().await;
@@ -197,14 +189,12 @@ async fn the_memory_of_waiting_changes_is_limited() {
     for call in calls {
         assert_eq!(call.result().await.code, 0);
     }
-    assert_eq!(client.call(PUT, &put(20_000)).await.code, 0);
+    assert_eq!(client.call(PUT, &put_bytes(20_000)).await.code, 0);
 }
 
 /// Whether a complete call is rejected instead of answered.
 async fn is_rejected(client: &Client) -> bool {
-    let mut call = client.open(RANGE, &[]).await;
-    call.send_bytes(frame(&get()), true);
-    call.ended().await.is_some()
+    client.start(RANGE, &[], frame(&get())).await.ended().await.is_some()
 }
 
 async fn wait_until_accepted(client: &Client) {
@@ -238,11 +228,9 @@ async fn unread_responses_are_evicted_for_others() {
 #[tokio::test]
 async fn a_client_that_does_not_read_keeps_no_pages_of_the_file() {
     const KEY_COUNT: i64 = 16;
-    let member = Member::with_limits(limits());
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::with_client(limits()).await;
     for record in 0..KEY_COUNT {
-        let value = vec![b'x'; 1 << 20].into();
-        let put = pb::PutRequest { key: format!("k{record}").into(), value, ..Default::default() };
+        let put = kv::put(format!("k{record}"), vec![b'x'; 1 << 20]);
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
     // The compaction waits until the key-value pairs are in the file.
@@ -255,8 +243,7 @@ async fn a_client_that_does_not_read_keeps_no_pages_of_the_file() {
     // answered, that iteration is over.
     non_reading.read_exact(&mut [0; 40_000]).expect("the beginning");
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
-    let delete =
-        pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+    let delete = kv::delete("k", "l");
     assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
     compact(&client, 2 + KEY_COUNT).await;
     for more in 1..4 {
@@ -281,16 +268,13 @@ async fn long_lists_are_read_only_as_fast_as_their_client_takes_them() {
     let lister = Client::connect(member.address).await;
     let writer = Client::connect(member.address).await;
     for record in 0..200 {
-        let value = vec![b'x'; 20_000].into();
-        let put = pb::PutRequest { key: format!("l{record}").into(), value, ..Default::default() };
+        let put = kv::put(format!("l{record}"), vec![b'x'; 20_000]);
         assert_eq!(writer.call(PUT, &put).await.code, 0);
     }
     let list = pb::RangeRequest { key: "l".into(), range_end: "m".into(), ..get() };
     let mut calls = Vec::new();
     for _ in 0..24 {
-        let mut call = lister.open(RANGE, &[]).await;
-        call.send_bytes(frame(&list), true);
-        calls.push(call);
+        calls.push(lister.start(RANGE, &[], frame(&list)).await);
     }
     // Workers take jobs in order, so all lists that were passed to them are begun before these are
     // answered.

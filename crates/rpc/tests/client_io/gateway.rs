@@ -1,25 +1,20 @@
 //! Tests of the JSON gateway over real sockets.
 
-use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
 
-use testkit::eventually;
+use testkit::{eventually, http_with};
 
 use crate::member::Member;
 
-fn post(path: &str, headers: &str, body: &str) -> String {
+fn post(path: &str, body: &str) -> String {
     let len = body.len();
-    format!("POST {path} HTTP/1.1\r\nHost: etcd\r\n{headers}Content-Length: {len}\r\n\r\n{body}")
+    format!("POST {path} HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len}\r\n\r\n{body}")
 }
 
 /// Posts a request, and returns status and body of the response.
 fn send_request(member: &Member, path: &str, body: &str) -> String {
-    let mut socket = member.connect();
-    let request = post(path, "Connection: close\r\n", body);
-    socket.write_all(request.as_bytes()).expect("open");
-    let mut text = String::new();
-    socket.read_to_string(&mut text).expect("an answer");
-    let (head, body) = text.split_once("\r\n\r\n").expect("a head");
-    format!("{} {body}", head.split(' ').nth(1).expect("a status"))
+    let (status, body) = http_with(member.address, &format!("POST {path}"), "", body);
+    format!("{status} {body}")
 }
 
 #[test]
@@ -106,7 +101,7 @@ fn lines(socket: impl std::io::Read) -> impl Iterator<Item = String> {
 fn a_watch_ends_with_its_client() {
     let member = Member::start();
     let socket = member.connect();
-    let request = post("/v3/watch", "", r#"{"create_request":{"key":"Zm9v"}}"#);
+    let request = post("/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#);
     (&socket).write_all(request.as_bytes()).expect("open");
     let mut watch = lines(&socket);
     assert!(watch.next().expect("a line").contains(r#""created":true"#));
@@ -123,7 +118,7 @@ fn a_watch_ends_with_its_client() {
 fn each_message_of_a_stream_is_one_chunk() {
     let member = Member::start();
     let socket = member.connect();
-    let request = post("/v3/watch", "", r#"{"create_request":{"key":"Zm9v"}}"#);
+    let request = post("/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#);
     (&socket).write_all(request.as_bytes()).expect("open");
     let mut watch = lines(&socket);
     assert!(watch.next().expect("a line").contains(r#""created":true"#));
@@ -157,7 +152,7 @@ fn a_lock_is_cancelled_with_its_client() {
         });
     };
     let mut waiter = member.connect();
-    let request = post("/v3/lock/lock", "", r#"{"name":"bA==","lease":2}"#);
+    let request = post("/v3/lock/lock", r#"{"name":"bA==","lease":2}"#);
     waiter.write_all(request.as_bytes()).expect("open");
     count("2");
     drop(waiter);

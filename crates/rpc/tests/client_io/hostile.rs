@@ -2,6 +2,7 @@ use std::io::{Read as _, Write as _};
 
 use api::etcdserverpb as pb;
 use bytes::{BufMut, Bytes, BytesMut};
+use testkit::kv;
 
 use crate::client::{Client, PUT, RANGE, WATCH, frame};
 use crate::member::{Member, NEVER, limits, read_until_closed};
@@ -109,8 +110,8 @@ async fn streams_that_are_opened_and_left() {
 
 #[tokio::test]
 async fn the_number_of_streams_is_limited() {
-    let member = Member::with_limits(rpc::Limits { max_concurrent_streams: 10, ..limits() });
-    let client = Client::connect(member.address).await;
+    let (_member, client) =
+        Member::with_client(rpc::Limits { max_concurrent_streams: 10, ..limits() }).await;
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
     let mut open = Vec::new();
     for _ in 0..10 {
@@ -132,7 +133,7 @@ async fn a_client_that_does_not_read_gets_its_responses_later() {
     let member = Member::start();
     let writer = Client::connect(member.address).await;
     let value = vec![b'x'; 1 << 20];
-    let put = pb::PutRequest { key: "k".into(), value: value.clone().into(), ..Default::default() };
+    let put = kv::put("k", value.clone());
     assert_eq!(writer.call(PUT, &put).await.code, 0);
     let slow = Client::connect(member.address).await;
     let mut calls = Vec::new();
@@ -187,7 +188,7 @@ async fn a_connection_that_vanishes_leaves_nothing_behind() {
         let mut watch = client.open(WATCH, &[]).await;
         watch.send(&pb::WatchRequest::default());
         let mut put = client.open(PUT, &[]).await;
-        put.send(&pb::PutRequest { key: "a".into(), ..Default::default() });
+        put.send(&kv::put("a", ""));
     }
     member.mock.resume();
     assert_serves(&member).await;

@@ -3,8 +3,10 @@
 
 use api::Error;
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::RequestPut;
 use bytes::Bytes;
 use serde_json::Value;
+use testkit::kv;
 
 use crate::client::{Call, Client, PUT, RANGE, TXN, frame};
 use crate::deadlines::{SHORT_TIMEOUT, fill, get_all, settle};
@@ -14,13 +16,12 @@ use crate::member::Member;
 /// A request of each kind that waits for consensus, with its method as its key.
 fn requests() -> [(&'static str, Bytes); 4] {
     const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
-    let put = |key: &'static str| pb::PutRequest { key: key.into(), ..Default::default() };
-    let operation = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put(TXN))) };
+
     [
-        (PUT, frame(&put(PUT))),
-        (TXN, frame(&pb::TxnRequest { success: vec![operation], ..Default::default() })),
-        (DELETE, frame(&pb::DeleteRangeRequest { key: DELETE.into(), ..Default::default() })),
-        (RANGE, frame(&pb::RangeRequest { key: RANGE.into(), ..Default::default() })),
+        (PUT, frame(&kv::put(PUT, ""))),
+        (TXN, frame(&kv::txn([RequestPut(kv::put(TXN, ""))]))),
+        (DELETE, frame(&kv::delete(DELETE, ""))),
+        (RANGE, frame(&kv::range(RANGE, ""))),
     ]
 }
 
@@ -28,9 +29,7 @@ fn requests() -> [(&'static str, Bytes); 4] {
 async fn send_all(client: &Client, headers: &[(&str, &str)]) -> Vec<Call> {
     let mut calls = Vec::new();
     for (path, body) in requests() {
-        let mut call = client.open(path, headers).await;
-        call.send_bytes(body, true);
-        calls.push(call);
+        calls.push(client.start(path, headers, body).await);
     }
     client.catch_up().await;
     calls
@@ -87,13 +86,13 @@ async fn a_request_counts_once_with_its_key_however_its_call_ends() {
 async fn a_write_that_times_out_counts_with_its_key_whichever_check_ends_it() {
     const CALLS: u64 = 60;
     let (member, client) = Member::start_with_client().await;
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let put = kv::put("k", "");
     member.mock.pause();
     let mut calls = Vec::new();
     for number in 1..=CALLS {
-        let mut call = client.open(PUT, &[("grpc-timeout", &format!("{}m", 25 * number))]).await;
-        call.send_bytes(frame(&put), true);
-        calls.push(call);
+        calls.push(
+            client.start(PUT, &[("grpc-timeout", &format!("{}m", 25 * number))], frame(&put)).await,
+        );
     }
     for call in calls {
         assert_ne!(call.result().await.code, 0);

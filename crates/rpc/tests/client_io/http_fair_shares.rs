@@ -8,7 +8,7 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use rpc::Limits;
-use testkit::{eventually_async, in_time};
+use testkit::{eventually_async, in_time, kv};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -95,9 +95,9 @@ async fn incomplete_requests_of_http1_give_way_to_others() {
 
 #[tokio::test]
 async fn grpc_and_the_gateway_share_one_limit() {
-    let member =
-        Member::with_limits(Limits { incomplete_bytes_max: REQUEST_BYTES + 1000, ..limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) =
+        Member::with_client(Limits { incomplete_bytes_max: REQUEST_BYTES + 1000, ..limits() })
+            .await;
     let mut older = client.open(PUT, &[]).await;
     older.send_bytes([b"\0\0\x1f\xff\xff", &[b'x'; 16_000][..]].concat().into(), false);
     // When this is answered, the member has begun to read the older call.
@@ -200,8 +200,7 @@ async fn events_delayed_by_backpressure_arrive_in_order() {
     socket.write_all(&post("/v3/watch", watch.len(), watch)).await.expect("open");
     in_time("the watch to be created", socket.read_exact(&mut [0; 4])).await.expect("open");
     let client = Client::connect(member.address).await;
-    let put =
-        pb::PutRequest { key: "k".into(), value: vec![0; 50_000].into(), ..Default::default() };
+    let put = kv::put("k", vec![0; 50_000]);
     for _ in 0..40 {
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
@@ -363,7 +362,7 @@ async fn a_websocket_that_only_keeps_buffers_outlasts_incomplete_requests() {
     let mut clients: JoinSet<_> =
         (0..8).map(|_| exchange(member.address, request.clone())).collect();
     assert!(clients.join_next().await.expect("eight").expect("no panic").contains(REJECTION));
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let put = kv::put("k", "");
     assert_eq!(Client::connect(member.address).await.call(PUT, &put).await.code, 0);
     expect_text(&mut socket, "events").await;
 }

@@ -2,9 +2,9 @@
 //! this member's state.
 
 use api::etcdserverpb as pb;
-use testkit::eventually_async;
+use testkit::{eventually_async, kv};
 
-use crate::auth::{Users, put};
+use crate::auth::Users;
 use crate::client::{Call, Client, PUT, frame};
 use crate::member::{LEADER_REQUESTS_MAX, Member};
 
@@ -52,8 +52,7 @@ async fn only_memory_limits_in_flight_keep_alives_and_a_flood_leaves_others_thei
         );
     };
     member.mock.reverse_responses(usize::MAX);
-    let mut flood = client.open(KEEP_ALIVE, &[]).await;
-    flood.send_bytes(burst(1, FLOOD).into(), true);
+    let mut flood = client.start(KEEP_ALIVE, &[], burst(1, FLOOD).into()).await;
     wait_for(1, LEADER_REQUESTS_MAX / 4).await;
 
     let other = Client::connect(member.address).await;
@@ -80,7 +79,7 @@ async fn a_response_has_the_revision_from_before_the_keep_alive() {
     stream.send(&pb::LeaseKeepAliveRequest { id: 1 });
     let has_arrived = async || !member.mock.leader_requests().is_empty();
     eventually_async("the keep-alive at the leader", has_arrived).await;
-    let _: pb::PutResponse = client.call(PUT, &put("k")).await.ok();
+    let _: pb::PutResponse = client.call(PUT, &kv::put("k", "v")).await.ok();
     stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
     assert_eq!(next(&mut stream).await, (1, 0, Some(1)));
     assert_eq!(next(&mut stream).await, (2, 0, Some(2)));
@@ -92,7 +91,7 @@ async fn only_a_rejected_keep_alive_waits_for_this_member_to_catch_up() {
     let users = Users::enabled(&member).await;
     for (id, key) in [(1, "k"), (2, "a")] {
         users.root(GRANT, &pb::LeaseGrantRequest { id, ttl: 60 }).await;
-        users.root(PUT, &pb::PutRequest { lease: id, ..put(key) }).await;
+        users.root(PUT, &pb::PutRequest { lease: id, ..kv::put(key, "v") }).await;
     }
     let mut stream = users.client.open(KEEP_ALIVE, &[("token", users.bob.as_str())]).await;
     member.mock.pause();

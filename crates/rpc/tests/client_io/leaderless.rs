@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
-use testkit::eventually_async;
+use testkit::{eventually_async, kv};
 
 use crate::client::{CallResult, Client, PUT, RANGE, TXN, WATCH, frame};
 use crate::deadlines::{SHORT_TIMEOUT, settle, sum};
@@ -39,17 +39,8 @@ fn unresponsive(member: Member, leader: u64) -> Member {
     member
 }
 
-fn put(key: &'static str) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), ..Default::default() }
-}
-
 fn get(serializable: bool) -> pb::RangeRequest {
     pb::RangeRequest { key: "k".into(), serializable, ..Default::default() }
-}
-
-fn txn(request: pb::request_op::Request) -> pb::TxnRequest {
-    let success = vec![pb::RequestOp { request: Some(request) }];
-    pb::TxnRequest { success, ..Default::default() }
 }
 
 /// One call of each kind, with its error without a leader and its error with a leader that does not
@@ -59,9 +50,9 @@ fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
     let alarm = pb::AlarmRequest::default();
     let compact = |physical| frame(&pb::CompactionRequest { revision: 1, physical });
     vec![
-        (PUT, frame(&put("k")), NOT_DONE, UNKNOWN),
-        ("/etcdserverpb.KV/DeleteRange", frame(&put("k")), NOT_DONE, UNKNOWN),
-        (TXN, frame(&txn(RequestPut(put("k")))), NOT_DONE, UNKNOWN),
+        (PUT, frame(&kv::put("k", "")), NOT_DONE, UNKNOWN),
+        ("/etcdserverpb.KV/DeleteRange", frame(&kv::put("k", "")), NOT_DONE, UNKNOWN),
+        (TXN, frame(&kv::txn([RequestPut(kv::put("k", ""))])), NOT_DONE, UNKNOWN),
         (COMPACT, compact(false), NOT_DONE, UNKNOWN),
         (COMPACT, compact(true), NOT_DONE, UNKNOWN),
         ("/etcdserverpb.Lease/LeaseGrant", frame(&alarm), NOT_DONE, UNKNOWN),
@@ -69,7 +60,7 @@ fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
         ("/etcdserverpb.Maintenance/Alarm", frame(&alarm), NOT_DONE, UNKNOWN),
         (RANGE, frame(&get(false)), UNKNOWN, UNKNOWN),
         ("/etcdserverpb.KV/RangeStream", frame(&get(false)), UNKNOWN, UNKNOWN),
-        (TXN, frame(&txn(RequestRange(get(false)))), UNKNOWN, UNKNOWN),
+        (TXN, frame(&kv::txn([RequestRange(get(false))])), UNKNOWN, UNKNOWN),
         (
             "/etcdserverpb.Cluster/MemberList",
             frame(&pb::MemberListRequest { linearizable: true }),
@@ -78,7 +69,7 @@ fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
         ),
         ("/etcdserverpb.Cluster/MemberList", frame(&alarm), "0 ", "0 "),
         (RANGE, frame(&get(true)), "0 ", "0 "),
-        (TXN, frame(&txn(RequestRange(get(true)))), "0 ", "0 "),
+        (TXN, frame(&kv::txn([RequestRange(get(true))])), "0 ", "0 "),
         ("/etcdserverpb.Maintenance/Status", frame(&alarm), "0 ", "0 "),
         ("/etcdserverpb.Maintenance/HashKV", frame(&alarm), "0 ", "0 "),
         ("/etcdserverpb.Maintenance/Hash", frame(&alarm), "0 ", "0 "),
@@ -92,8 +83,7 @@ async fn assert_ends(leader: u64) {
     let client = Client::connect(member.address).await;
     let mut failing = Vec::new();
     for (path, request, without_leader, with_leader) in calls() {
-        let mut call = client.open(path, &[]).await;
-        call.send_bytes(request, true);
+        let call = client.start(path, &[], request).await;
         match if leader == 0 { without_leader } else { with_leader } {
             "0 " => assert_eq!(call.result().await.error(), "0 ", "{path}, leader {leader}"),
             error => failing.push((path, call, error)),
@@ -116,7 +106,7 @@ async fn an_unreachable_leader_is_named_as_the_reason() {
     member.start_clock().await;
     let client = Client::connect(member.address).await;
     let lost = "14 etcdserver: request timed out, possibly due to connection lost";
-    assert_eq!(client.call(PUT, &put("k")).await.error(), lost);
+    assert_eq!(client.call(PUT, &kv::put("k", "")).await.error(), lost);
 }
 
 #[tokio::test]
@@ -137,14 +127,14 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
     member.mock.resume();
     let client = Client::connect(member.address).await;
     let soon = [("grpc-timeout", "100m")];
-    assert_eq!(client.call_with(PUT, &soon, frame(&put("late"))).await.error(), NOT_DONE);
+    assert_eq!(client.call_with(PUT, &soon, frame(&kv::put("late", ""))).await.error(), NOT_DONE);
     let remove = frame(&pb::MemberRemoveRequest { id: 5 });
     assert_eq!(client.call_with(MEMBER_REMOVE, &soon, remove).await.error(), NOT_DONE);
     let mut cancelled = client.open(PUT, &[]).await;
-    cancelled.send(&put("given up"));
+    cancelled.send(&kv::put("given up", ""));
     cancelled.reset();
     let mut waiting = client.open(PUT, &[]).await;
-    waiting.send(&put("k"));
+    waiting.send(&kv::put("k", ""));
     // This gets its response after the other calls, so the member has read all of them by then.
     let status: CallResult = client.call("/etcdserverpb.Maintenance/Status", &get(true)).await;
     assert_eq!(status.code, 0);
@@ -153,7 +143,7 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
         waiting.next::<pb::PutResponse>().await.expect("done").header.expect("one").revision,
         2
     );
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let all = kv::range("\0", "\0");
     let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
     assert_eq!((found.count, member.mock.request_counts().0), (1, 1));
 }
@@ -163,11 +153,9 @@ async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits(
     let member = start(1);
     member.mock.lose(4);
     let client = Client::connect(member.address).await;
-    assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&put("late"))).await.code, 0);
-    let mut cancelled = client.open(PUT, &[]).await;
-    cancelled.send_bytes(frame(&put("given up")), true);
-    let mut waiting = client.open(PUT, &[]).await;
-    waiting.send_bytes(frame(&put("k")), true);
+    assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&kv::put("late", ""))).await.code, 0);
+    let cancelled = client.start(PUT, &[], frame(&kv::put("given up", ""))).await;
+    let mut waiting = client.start(PUT, &[], frame(&kv::put("k", ""))).await;
     // The member answers this after it has read what the client has sent before.
     let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
     catch_up().await;
@@ -175,7 +163,7 @@ async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits(
     catch_up().await;
     member.mock.resume();
     waiting.next::<pb::PutResponse>().await.expect("done");
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let all = kv::range("\0", "\0");
     let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
     assert_eq!((found.count, found.kvs[0].version), (1, 1));
     assert_eq!(sum(&member, "etcd_server_proposals_failed_total"), 2.0);
@@ -185,15 +173,15 @@ async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits(
 /// Makes three writes and two membership changes, whose client gives up in each possible way.
 async fn cancel_writes(client: &Client) {
     let remove = pb::MemberRemoveRequest { id: 5 };
-    assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&put("k"))).await.code, 0);
+    assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&kv::put("k", ""))).await.code, 0);
     assert_ne!(client.call_with(MEMBER_REMOVE, &SHORT_TIMEOUT, frame(&remove)).await.code, 0);
     let mut calls = Vec::new();
-    for (path, request) in
-        [(PUT, frame(&put("k"))), (PUT, frame(&put("l"))), (MEMBER_REMOVE, frame(&remove))]
-    {
-        let mut call = client.open(path, &[]).await;
-        call.send_bytes(request, true);
-        calls.push(call);
+    for (path, request) in [
+        (PUT, frame(&kv::put("k", ""))),
+        (PUT, frame(&kv::put("l", ""))),
+        (MEMBER_REMOVE, frame(&remove)),
+    ] {
+        calls.push(client.start(path, &[], request).await);
     }
     // The member answers this after it has read what the client has sent before.
     let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
@@ -225,7 +213,7 @@ async fn a_compaction_is_waited_for_as_long_as_it_takes() {
     member.mock.resume();
     let client = Client::connect(member.address).await;
     for _ in 0..3 {
-        assert_eq!(client.call(PUT, &put("k")).await.code, 0);
+        assert_eq!(client.call(PUT, &kv::put("k", "")).await.code, 0);
     }
     member.mock.set_idle(true);
     let mut compaction = client.open(COMPACT, &[]).await;
@@ -236,7 +224,7 @@ async fn a_compaction_is_waited_for_as_long_as_it_takes() {
     member.start_clock().await;
     // A later call gives up, so the compaction has waited longer than other calls may.
     member.mock.pause();
-    assert_eq!(client.call(PUT, &put("k")).await.error(), UNKNOWN);
+    assert_eq!(client.call(PUT, &kv::put("k", "")).await.error(), UNKNOWN);
     member.mock.resume();
     member.mock.set_idle(false);
     let done: pb::CompactionResponse = compaction.next().await.expect("done");

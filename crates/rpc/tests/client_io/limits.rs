@@ -5,23 +5,19 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
 
-use crate::client::{Client, PREFACE, PUT, RANGE, WATCH, frame, get, raw_call};
+use crate::client::{Client, PREFACE, PUT, RANGE, WATCH, frame, get, put_bytes, raw_call};
 use crate::member::{Member, limits};
 
 type Headers = &'static [(&'static str, &'static str)];
 
-fn put(bytes: usize) -> pb::PutRequest {
-    pb::PutRequest { key: "k".into(), value: vec![b'x'; bytes].into(), ..Default::default() }
-}
-
 #[tokio::test]
 async fn requests_have_two_limits() {
     let (_member, client) = Member::start_with_client().await;
-    let small = client.call(PUT, &put(1_572_000)).await;
+    let small = client.call(PUT, &put_bytes(1_572_000)).await;
     assert_eq!(small.code, 0);
-    let large = client.call(PUT, &put(1_572_864)).await;
+    let large = client.call(PUT, &put_bytes(1_572_864)).await;
     assert_eq!(large.error(), "3 etcdserver: request is too large");
-    let huge = client.call(PUT, &put(2_097_146)).await;
+    let huge = client.call(PUT, &put_bytes(2_097_146)).await;
     assert_eq!(huge.error(), "8 grpc: received message larger than max (2097153 vs. 2097152)");
     let announced = client.call_with(PUT, &[], Bytes::from_static(b"\0\xff\xff\xff\xff")).await;
     assert_eq!(
@@ -75,7 +71,7 @@ async fn headers_are_checked_as_grpc_go_does() {
         (PUT, &[("content-type", "application/grpc+proto")], 200, "0 "),
     ];
     for (path, headers, http_status, error) in cases {
-        let response = client.call_with(path, headers, frame(&put(1))).await;
+        let response = client.call_with(path, headers, frame(&put_bytes(1))).await;
         assert_eq!(
             (response.http_status, response.error().as_str()),
             (*http_status, *error),
@@ -83,9 +79,10 @@ async fn headers_are_checked_as_grpc_go_does() {
         );
     }
     let proto = [("content-type", "application/grpc+proto")];
-    let response = client.call_with(PUT, &proto, frame(&put(1))).await;
+    let response = client.call_with(PUT, &proto, frame(&put_bytes(1))).await;
     assert_eq!(response.content_type, "application/grpc+proto");
-    let response = client.call_with(PUT, &[("content-type", "text/plain")], frame(&put(1))).await;
+    let response =
+        client.call_with(PUT, &[("content-type", "text/plain")], frame(&put_bytes(1))).await;
     assert_eq!(response.content_type, "text/plain; charset=utf-8");
     assert_eq!(response.text_body, "invalid gRPC request content-type \"text/plain\"\n");
 }
@@ -93,7 +90,7 @@ async fn headers_are_checked_as_grpc_go_does() {
 #[tokio::test]
 async fn responses_are_compressed_if_the_request_uses_gzip() {
     let (_member, client) = Member::start_with_client().await;
-    assert_eq!(client.call(PUT, &put(100_000)).await.encoding, "");
+    assert_eq!(client.call(PUT, &put_bytes(100_000)).await.encoding, "");
     let gzip = [("grpc-encoding", "gzip")];
     let response = client.call_with(RANGE, &gzip, frame(&get())).await;
     assert_eq!(response.encoding, "gzip");
@@ -117,18 +114,18 @@ async fn calls_time_out() {
     member.mock.pause();
     let short = [("grpc-timeout", "50m")];
     let (put, range) = tokio::join!(
-        client.call_with(PUT, &short, frame(&put(1))),
+        client.call_with(PUT, &short, frame(&put_bytes(1))),
         client.call_with(RANGE, &short, frame(&get())),
     );
     assert_eq!(put.error(), "14 etcdserver: request timed out");
     assert_eq!(range.error(), "4 context deadline exceeded");
     // Without a client's deadline, the member's own limit counts.
     let disk_timeout = Duration::from_millis(50);
-    let member =
-        Member::with_limits(Limits { election_timeout: Duration::ZERO, disk_timeout, ..limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) =
+        Member::with_client(Limits { election_timeout: Duration::ZERO, disk_timeout, ..limits() })
+            .await;
     member.mock.pause();
-    let one = self::put(1);
+    let one = put_bytes(1);
     let key = get();
     let (put, range) = tokio::join!(client.call(PUT, &one), client.call(RANGE, &key));
     assert_eq!(put.error(), "14 etcdserver: request timed out");
@@ -139,12 +136,12 @@ async fn calls_time_out() {
 async fn consensus_may_reject() {
     let (member, client) = Member::start_with_client().await;
     member.mock.reject(Some(api::Error::LeaderChanged));
-    for (path, body) in [(PUT, frame(&put(1))), (RANGE, frame(&get()))] {
+    for (path, body) in [(PUT, frame(&put_bytes(1))), (RANGE, frame(&get()))] {
         let response = client.call_with(path, &[], body).await;
         assert_eq!(response.error(), "14 etcdserver: leader changed");
     }
     member.mock.reject(None);
-    assert_eq!(client.call(PUT, &put(1)).await.code, 0);
+    assert_eq!(client.call(PUT, &put_bytes(1)).await.code, 0);
 }
 
 #[tokio::test]
@@ -154,7 +151,7 @@ async fn requests_that_arrive_together_travel_together() {
     let mut calls = Vec::new();
     for _ in 0..500 {
         let mut call = client.open(PUT, &[]).await;
-        call.send(&put(1));
+        call.send(&put_bytes(1));
         call.half_close();
         calls.push(call);
     }
@@ -172,7 +169,7 @@ fn an_iteration_is_one_batch_one_wake_up_and_one_write() {
     const CALLS: u32 = 200;
     let member = Member::start();
     let mut socket = member.connect_seqpacket();
-    let calls = (0..CALLS).flat_map(|call| raw_call(2 * call + 1, PUT, &put(1)));
+    let calls = (0..CALLS).flat_map(|call| raw_call(2 * call + 1, PUT, &put_bytes(1)));
     let bytes: Vec<u8> = PREFACE.iter().copied().chain(calls).collect();
     socket.write_all(&bytes).expect("one write");
     let mut buffer = vec![0; 1 << 20];
@@ -202,7 +199,7 @@ async fn learners_serve_little() {
     let (member, client) = Member::start_with_client().await;
     member.state.is_learner.store(true, std::sync::atomic::Ordering::Relaxed);
     let rejected = "9 etcdserver: rpc not supported for learner";
-    assert_eq!(client.call(PUT, &put(1)).await.error(), rejected);
+    assert_eq!(client.call(PUT, &put_bytes(1)).await.error(), rejected);
     assert_eq!(client.call(RANGE, &get()).await.error(), rejected);
     let watch = client.call(WATCH, &pb::WatchRequest::default()).await;
     assert_eq!(watch.error(), rejected);
@@ -241,9 +238,9 @@ async fn calls_without_a_leader() {
 async fn headers_may_be_long() {
     let (_member, client) = Member::start_with_client().await;
     let long = "x".repeat(1 << 20);
-    let response = client.call_with(PUT, &[("token", &long)], frame(&put(1))).await;
+    let response = client.call_with(PUT, &[("token", &long)], frame(&put_bytes(1))).await;
     assert_eq!(response.code, 0);
     let names: Vec<String> = (0..10_000).map(|number| format!("x-{number}")).collect();
     let fields: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "value")).collect();
-    assert_eq!(client.call_with(PUT, &fields, frame(&put(1))).await.code, 0);
+    assert_eq!(client.call_with(PUT, &fields, frame(&put_bytes(1))).await.code, 0);
 }

@@ -3,8 +3,7 @@
 use api::etcdserverpb as pb;
 use api::v3electionpb::{CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse};
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use prost::Message;
-use testkit::eventually_async;
+use testkit::{eventually_async, kv};
 
 use crate::auth::{Users, member_with_signed_tokens};
 use crate::client::{Call, Client, RANGE, frame};
@@ -14,13 +13,6 @@ const LOCK: &str = "/v3lockpb.Lock/Lock";
 const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
 const OBSERVE: &str = "/v3electionpb.Election/Observe";
 
-/// Opens a call and sends its only request.
-async fn send_request(client: &Client, path: &str, request: &impl Message) -> Call {
-    let mut call = client.open(path, &[]).await;
-    call.send_bytes(frame(request), true);
-    call
-}
-
 async fn lease(client: &Client, id: i64) {
     let grant = pb::LeaseGrantRequest { ttl: 600, id };
     let _: pb::LeaseGrantResponse =
@@ -29,14 +21,8 @@ async fn lease(client: &Client, id: i64) {
 
 /// Waits until this many keys have the prefix.
 async fn queue(client: &Client, prefix: &str, len: i64) {
-    let mut range_end = prefix.as_bytes().to_vec();
-    range_end.push(u8::MAX);
-    let request = pb::RangeRequest {
-        key: prefix.to_owned().into(),
-        range_end: range_end.into(),
-        count_only: true,
-        ..Default::default()
-    };
+    let range_end = [prefix.as_bytes(), &[u8::MAX]].concat();
+    let request = pb::RangeRequest { count_only: true, ..kv::range(prefix, range_end) };
     eventually_async(&format!("{len} keys below {prefix}"), async || {
         client.call(RANGE, &request).await.ok::<pb::RangeResponse>().count == len
     })
@@ -52,9 +38,9 @@ async fn a_lock_passes_to_the_next_waiter_and_cancelled_waiters_leave_the_queue(
     let request_for = |lease| LockRequest { name: "l".into(), lease };
     let held: LockResponse = client.call(LOCK, &request_for(1)).await.ok();
     assert_eq!(held.key, "l/1");
-    let cancels = send_request(&client, LOCK, &request_for(2)).await;
+    let cancels = client.start(LOCK, &[], frame(&request_for(2))).await;
     queue(&client, "l/", 2).await;
-    let waits = send_request(&client, LOCK, &request_for(3)).await;
+    let waits = client.start(LOCK, &[], frame(&request_for(3))).await;
     queue(&client, "l/", 3).await;
     cancels.reset();
     queue(&client, "l/", 2).await;
@@ -72,7 +58,7 @@ async fn leaders_are_observed_until_the_client_leaves() {
     lease(&client, 1).await;
     lease(&client, 2).await;
     let name = || LeaderRequest { name: "e".into() };
-    let mut observer = send_request(&client, OBSERVE, &name()).await;
+    let mut observer = client.start(OBSERVE, &[], frame(&name())).await;
     let request_for = |lease, value: &str| CampaignRequest {
         name: "e".into(),
         lease,
@@ -80,7 +66,7 @@ async fn leaders_are_observed_until_the_client_leaves() {
     };
     let won: CampaignResponse = client.call(CAMPAIGN, &request_for(1, "a")).await.ok();
     assert_eq!(won.leader.map(|leader| leader.key), Some("e/1".into()));
-    let waits = send_request(&client, CAMPAIGN, &request_for(2, "b")).await;
+    let waits = client.start(CAMPAIGN, &[], frame(&request_for(2, "b"))).await;
     queue(&client, "e/", 2).await;
     let leader = async |observer: &mut Call| {
         let response: LeaderResponse = observer.next().await.expect("a leader");
@@ -124,9 +110,10 @@ impl WaitQueue {
 
     /// Requests the lock or campaigns. Both requests begin with the same fields.
     async fn join(&self, token: &str, lease: i64) -> Call {
-        let mut call = self.users.client.open(self.path, &[("token", token)]).await;
-        call.send_bytes(frame(&LockRequest { name: "k".into(), lease }), true);
-        call
+        self.users
+            .client
+            .start(self.path, &[("token", token)], frame(&LockRequest { name: "k".into(), lease }))
+            .await
     }
 
     async fn wait_for_watches(&self, count: usize) {
@@ -135,8 +122,7 @@ impl WaitQueue {
     }
 
     async fn wait_for_keys(&self, count: i64) {
-        let range =
-            pb::RangeRequest { key: "k/".into(), range_end: "k0".into(), ..Default::default() };
+        let range = kv::range("k/", "k0");
         let headers = [("token", self.users.root.as_str())];
         eventually_async(&format!("{count} keys below k/"), async || {
             let found = self.users.client.call_with(RANGE, &headers, frame(&range)).await;
@@ -150,14 +136,21 @@ impl WaitQueue {
     }
 
     async fn delete(&self, key: &'static str) {
-        let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
+        let delete = kv::delete(key, "");
         self.users.root("/etcdserverpb.KV/DeleteRange", &delete).await;
     }
 
     /// Has bob observe the election, up to its first leader.
     async fn observe(&self) -> Call {
-        let mut observer = self.users.client.open(OBSERVE, &[("token", &self.users.bob)]).await;
-        observer.send_bytes(frame(&LeaderRequest { name: "k".into() }), true);
+        let mut observer = self
+            .users
+            .client
+            .start(
+                OBSERVE,
+                &[("token", &self.users.bob)],
+                frame(&LeaderRequest { name: "k".into() }),
+            )
+            .await;
         assert_eq!(next_leader(&mut observer).await, "k/1");
         self.wait_for_watches(2).await;
         observer

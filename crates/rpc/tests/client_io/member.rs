@@ -105,7 +105,11 @@ impl Member {
 
     /// Starts a member, and connects a client.
     pub(crate) async fn start_with_client() -> (Self, Client) {
-        let member = Self::start();
+        Self::with_client(limits()).await
+    }
+
+    pub(crate) async fn with_client(limits: Limits) -> (Self, Client) {
+        let member = Self::with_limits(limits);
         let client = Client::connect(member.address).await;
         (member, client)
     }

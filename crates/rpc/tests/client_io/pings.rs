@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
-use api::etcdserverpb as pb;
+use testkit::kv;
 
 use crate::client::{PREFACE, PUT, raw_call};
 use crate::member::{Member, limits};
@@ -15,7 +15,7 @@ const ACK: u8 = 1;
 
 /// A ping and a complete put in one write, as grpc-go sends them.
 fn ping_and_put() -> Vec<u8> {
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    let put = kv::put("k", "");
     let mut bytes = vec![0, 0, 8, PING, 0, 0, 0, 0, 0, 7, 7, 7, 7, 7, 7, 7, 7];
     bytes.extend(raw_call(1, PUT, &put));
     bytes

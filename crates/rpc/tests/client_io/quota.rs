@@ -5,8 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
+use api::etcdserverpb::request_op::Request::{RequestPut, RequestTxn};
 use bytes::Bytes;
 use rpc::Limits;
+use testkit::kv;
 
 use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
 use crate::deadlines::{settle, sum};
@@ -24,9 +26,8 @@ enum Stage {
 }
 
 fn writes() -> [(&'static str, Bytes); 3] {
-    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-    let request = Some(pb::request_op::Request::RequestPut(put.clone()));
-    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
+    let put = kv::put("k", "");
+    let txn = kv::txn([RequestPut(put.clone())]);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
     [(PUT, frame(&put)), (TXN, frame(&txn)), ("/etcdserverpb.Lease/LeaseGrant", frame(&grant))]
 }
@@ -46,16 +47,10 @@ async fn full_member(stage: Stage, disk_timeout: Duration) -> (Member, Client) {
     (member, client)
 }
 
-async fn start_call(client: &Client, path: &str, request: Bytes) -> Call {
-    let mut call = client.open(path, &[]).await;
-    call.send_bytes(request, true);
-    call
-}
-
 /// Waits until the member has handled this client's earlier writes. Deletions serve for that,
 /// because a full member accepts them.
 async fn catch_up(client: &Client) {
-    let delete = pb::DeleteRangeRequest { key: "other".into(), ..Default::default() };
+    let delete = kv::delete("other", "");
     for _ in 0..2 {
         assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
     }
@@ -66,7 +61,7 @@ async fn a_client_gets_its_error_only_when_the_alarm_is_raised() {
     for stage in [Stage::ClientIo, Stage::Apply] {
         for (path, request) in writes() {
             let (member, client) = full_member(stage, NEVER).await;
-            let call = start_call(&client, path, request).await;
+            let call = client.start(path, &[], request).await;
             catch_up(&client).await;
             assert_eq!(sum(&member, REJECTED), 0.0, "{stage:?} {path}");
 
@@ -83,7 +78,7 @@ async fn a_client_gets_its_error_only_when_the_alarm_is_raised() {
 async fn a_full_backend_raises_the_alarm() {
     let (_member, client) = full_member(Stage::ClientIo, NEVER).await;
     let [(path, request), ..] = writes();
-    let _call = start_call(&client, path, request).await;
+    let _call = client.start(path, &[], request).await;
     catch_up(&client).await;
     let list = pb::AlarmRequest::default();
     let response: pb::AlarmResponse =
@@ -95,30 +90,21 @@ async fn a_full_backend_raises_the_alarm() {
 async fn the_error_is_the_same_if_the_alarm_does_not_come() {
     let [(path, request), ..] = writes();
     let (_member, client) = full_member(Stage::ClientIo, Duration::from_millis(1)).await;
-    assert_eq!(start_call(&client, path, request.clone()).await.result().await.error(), FULL);
+    assert_eq!(client.start(path, &[], request.clone()).await.result().await.error(), FULL);
 
     for stage in [Stage::ClientIo, Stage::Apply] {
         let (member, client) = full_member(stage, NEVER).await;
-        let call = start_call(&client, path, request.clone()).await;
+        let call = client.start(path, &[], request.clone()).await;
         catch_up(&client).await;
         member.state.leader.store(0, Ordering::Relaxed);
         assert_eq!(call.result().await.error(), FULL, "{stage:?}");
     }
 }
 
-fn put_of(key: String) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), ..Default::default() }
-}
-
 /// The number of keys below `t/`. The member has handled this client's earlier requests when it
 /// responds.
 async fn count_keys(client: &Client) -> i64 {
-    let all = pb::RangeRequest {
-        key: "t/".into(),
-        range_end: "t0".into(),
-        serializable: true,
-        ..Default::default()
-    };
+    let all = pb::RangeRequest { serializable: true, ..kv::range("t/", "t0") };
     client.call(RANGE, &all).await.ok::<pb::RangeResponse>().count
 }
 
@@ -129,14 +115,14 @@ async fn writes_at_once_get_the_responses_that_they_would_get_one_after_the_othe
     member.mock.pause();
     let mut calls = Vec::new();
     for number in 0..60 {
-        let put = put_of(format!("t/a/{}", number % 6));
+        let put = kv::put(format!("t/a/{}", number % 6), "");
         let call = if number % 5 == 0 {
-            let request = Some(pb::request_op::Request::RequestPut(put));
+            let request = Some(RequestPut(put));
             let ops = vec![pb::RequestOp { request }];
             let txn = pb::TxnRequest { success: ops.clone(), failure: ops, compare: Vec::new() };
-            start_call(&client, TXN, frame(&txn)).await
+            client.start(TXN, &[], frame(&txn)).await
         } else {
-            start_call(&client, PUT, frame(&put)).await
+            client.start(PUT, &[], frame(&put)).await
         };
         calls.push(call);
         assert_eq!(count_keys(&client).await, 0);
@@ -152,14 +138,14 @@ async fn writes_at_once_get_the_responses_that_they_would_get_one_after_the_othe
 /// Sends `first`, and then puts with `ignore_value` of the same key, before anything is applied.
 /// Returns the calls of the latter.
 async fn copy_behind(member: &Member, client: &Client, first: &pb::PutRequest) -> Vec<Call> {
-    assert_eq!(client.call(PUT, &put_of("t/1".to_owned())).await.code, 0);
+    assert_eq!(client.call(PUT, &kv::put("t/1", "")).await.code, 0);
     member.mock.pause();
-    let first = start_call(client, PUT, frame(first)).await;
+    let first = client.start(PUT, &[], frame(first)).await;
     assert_eq!(count_keys(client).await, 1);
-    let copy = pb::PutRequest { ignore_value: true, prev_kv: true, ..put_of("t/1".to_owned()) };
+    let copy = pb::PutRequest { ignore_value: true, prev_kv: true, ..kv::put("t/1", "") };
     let mut calls = Vec::new();
     for _ in 0..20 {
-        calls.push(start_call(client, PUT, frame(&copy)).await);
+        calls.push(client.start(PUT, &[], frame(&copy)).await);
         assert_eq!(count_keys(client).await, 1);
     }
     member.mock.resume();
@@ -171,7 +157,7 @@ async fn copy_behind(member: &Member, client: &Client, first: &pb::PutRequest) -
 async fn pinned_puts_run_once_and_get_the_responses_of_puts() {
     let (member, client) = Member::start_with_client().await;
     member.mock.set_prefix_quota("t/ written=100kB/24h");
-    let calls = copy_behind(&member, &client, &put_of("t/1".to_owned())).await;
+    let calls = copy_behind(&member, &client, &kv::put("t/1", "")).await;
     for (version, call) in (2..).zip(calls) {
         let response: pb::PutResponse = call.result().await.ok();
         assert_eq!(response.prev_kv.expect("the key exists").version, version);
@@ -185,7 +171,7 @@ async fn pinned_puts_run_once_and_get_the_responses_of_puts() {
 async fn pinned_puts_whose_value_has_grown_are_checked_again() {
     let (member, client) = Member::start_with_client().await;
     member.mock.set_prefix_quota("t/ written=100kB/24h");
-    let large = pb::PutRequest { value: vec![0; 30_000].into(), ..put_of("t/1".to_owned()) };
+    let large = kv::put("t/1", vec![0; 30_000]);
     for (version, call) in (2..).zip(copy_behind(&member, &client, &large).await) {
         let before = call.result().await.ok::<pb::PutResponse>().prev_kv.expect("the key exists");
         assert_eq!((before.version, before.value.len()), (version, 30_000));
@@ -200,12 +186,11 @@ async fn a_transaction_is_never_pinned() {
     let (member, client) = Member::start_with_client().await;
     member.mock.set_prefix_quota("t/ written=100MB/24h");
     member.mock.pause();
-    let first = start_call(&client, PUT, frame(&put_of("t/1".to_owned()))).await;
+    let first = client.start(PUT, &[], frame(&kv::put("t/1", ""))).await;
     assert_eq!(count_keys(&client).await, 0);
-    let copy = pb::PutRequest { ignore_value: true, ..put_of("t/1".to_owned()) };
-    let request = Some(pb::request_op::Request::RequestPut(copy));
-    let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
-    let second = start_call(&client, TXN, frame(&txn)).await;
+    let copy = pb::PutRequest { ignore_value: true, ..kv::put("t/1", "") };
+    let txn = kv::txn([RequestPut(copy)]);
+    let second = client.start(TXN, &[], frame(&txn)).await;
     assert_eq!(count_keys(&client).await, 0);
     member.mock.resume();
     assert_eq!(first.result().await.code, 0);
@@ -220,9 +205,9 @@ async fn a_write_that_has_timed_out_keeps_its_reservation() {
     let (member, client) = Member::start_with_client().await;
     member.mock.set_prefix_quota("t/* keys=1");
     member.mock.pause();
-    let first = frame(&put_of("t/a/1".to_owned()));
+    let first = frame(&kv::put("t/a/1", ""));
     assert_ne!(client.call_with(PUT, &[("grpc-timeout", "20m")], first).await.code, 0);
-    let second = start_call(&client, PUT, frame(&put_of("t/a/2".to_owned()))).await;
+    let second = client.start(PUT, &[], frame(&kv::put("t/a/2", ""))).await;
     assert_eq!(count_keys(&client).await, 0);
     member.mock.resume();
     second.result().await;
@@ -238,27 +223,22 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
     });
     let non_reading = Client::connect(member.address).await;
     let other = Client::connect(member.address).await;
-    let large = pb::PutRequest { value: vec![0; 1 << 20].into(), ..put_of("k".to_owned()) };
+    let large = kv::put("k", vec![0; 1 << 20]);
     assert_eq!(other.call(PUT, &large).await.code, 0);
     member.mock.set_prefix_quota("t/* keys=1");
     member.mock.pause();
 
     // This cluster has no version, so a nested transaction is prepared. It waits for a read index
     // with its quota reservation.
-    let around = |request| pb::TxnRequest {
-        success: vec![pb::RequestOp { request: Some(request) }],
-        ..Default::default()
-    };
-    let inner = around(pb::request_op::Request::RequestPut(put_of("t/a/1".to_owned())));
-    let nested = around(pb::request_op::Request::RequestTxn(inner));
-    let _prepared = start_call(&non_reading, TXN, frame(&nested)).await;
+    let nested = kv::txn([RequestTxn(kv::txn([RequestPut(kv::put("t/a/1", ""))]))]);
+    let _prepared = non_reading.start(TXN, &[], frame(&nested)).await;
     assert_eq!(count_keys(&non_reading).await, 0);
     // This response leaves the connection no capacity for another.
     let range = pb::RangeRequest { serializable: true, ..get() };
-    let mut unread = start_call(&non_reading, RANGE, frame(&range)).await;
+    let mut unread = non_reading.start(RANGE, &[], frame(&range)).await;
     unread.head().await;
 
-    let held = start_call(&other, PUT, frame(&put_of("t/a/2".to_owned()))).await;
+    let held = other.start(PUT, &[], frame(&kv::put("t/a/2", ""))).await;
     assert_eq!(count_keys(&other).await, 0);
     member.mock.resume();
     assert_eq!(held.result().await.error(), FULL);
@@ -267,13 +247,12 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
 
 #[tokio::test]
 async fn a_write_that_a_prefix_rejects_raises_no_alarm() {
-    let member = Member::with_limits(Limits { quota_bytes: 1 << 20, ..limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::with_client(Limits { quota_bytes: 1 << 20, ..limits() }).await;
     member.mock.set_prefix_quota("t/* keys=1");
-    assert_eq!(client.call(PUT, &put_of("t/a/1".to_owned())).await.code, 0);
-    let put = pb::PutRequest { value: vec![0; 1 << 20].into(), ..put_of("t/a/2".to_owned()) };
+    assert_eq!(client.call(PUT, &kv::put("t/a/1", "")).await.code, 0);
+    let put = kv::put("t/a/2", vec![0; 1 << 20]);
     assert_eq!(client.call(PUT, &put).await.error(), FULL);
-    let request = Some(pb::request_op::Request::RequestPut(put));
+    let request = Some(RequestPut(put));
     let txn = pb::TxnRequest { failure: vec![pb::RequestOp { request }], ..Default::default() };
     assert_eq!(client.call(TXN, &txn).await.error(), FULL);
     catch_up(&client).await;
@@ -285,13 +264,12 @@ async fn a_write_that_a_prefix_rejects_raises_no_alarm() {
 
 #[tokio::test]
 async fn a_stop_without_a_leader_ends_the_writes_that_wait_for_their_prefix() {
-    let member = Member::with_limits(Limits { drain_timeout: NEVER, ..limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::with_client(Limits { drain_timeout: NEVER, ..limits() }).await;
     member.mock.set_prefix_quota("t/* keys=1");
     member.state.leader.store(0, Ordering::Relaxed);
     let mut calls = Vec::new();
     for number in 0..3 {
-        calls.push(start_call(&client, PUT, frame(&put_of(format!("t/a/{number}")))).await);
+        calls.push(client.start(PUT, &[], frame(&kv::put(format!("t/a/{number}"), ""))).await);
         assert_eq!(count_keys(&client).await, 0);
     }
     member.start_shutdown();

@@ -2,6 +2,7 @@
 //! requests are served meanwhile.
 
 use api::etcdserverpb as pb;
+use testkit::kv;
 
 use crate::client::{Call, Client, PUT, RANGE, frame, get};
 use crate::member::Member;
@@ -12,8 +13,7 @@ const MEMORY_BYTES: usize = 4 << 20;
 const SHAPES: [(usize, usize); 2] = [(3, 1_000_000), (1000, 3000)];
 
 async fn put(client: &Client, key: String, bytes: usize) -> i64 {
-    let put =
-        pb::PutRequest { key: key.into(), value: vec![b'x'; bytes].into(), ..Default::default() };
+    let put = kv::put(key, vec![b'x'; bytes]);
     let response: pb::PutResponse = client.call(PUT, &put).await.ok();
     response.header.expect("a header").revision
 }
@@ -33,16 +33,12 @@ fn list() -> pb::RangeRequest {
 
 /// Requests the list on a new connection, and reads nothing.
 async fn send_request(member: &Member) -> Call {
-    let mut call = Client::connect(member.address).await.open(RANGE, &[]).await;
-    call.send_bytes(frame(&list()), true);
-    call
+    Client::connect(member.address).await.start(RANGE, &[], frame(&list())).await
 }
 
 /// Starts to stream a range, and reads nothing.
 async fn open_stream(client: &Client, request: &pb::RangeRequest) -> Call {
-    let mut call = client.open("/etcdserverpb.KV/RangeStream", &[]).await;
-    call.send_bytes(frame(request), true);
-    call
+    client.start("/etcdserverpb.KV/RangeStream", &[], frame(request)).await
 }
 
 /// Reads a stream to its end. Returns the merged response, and the size of the largest chunk.

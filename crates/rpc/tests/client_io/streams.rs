@@ -5,6 +5,7 @@ use api::etcdserverpb as pb;
 use api::mvccpb::event::EventType;
 use pb::watch_request::RequestUnion;
 use sha2::{Digest, Sha256};
+use testkit::kv;
 
 use crate::client::{Call, Client, End, PUT, RANGE, WATCH, frame, get};
 use crate::member::{Member, NEVER, limits};
@@ -12,12 +13,7 @@ use crate::member::{Member, NEVER, limits};
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 async fn put(client: &Client, key: &str, value: &str) -> i64 {
-    let request = pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        ..Default::default()
-    };
-    let response: pb::PutResponse = client.call(PUT, &request).await.ok();
+    let response: pb::PutResponse = client.call(PUT, &kv::put(key, value)).await.ok();
     response.header.map_or(0, |header| header.revision)
 }
 
@@ -166,8 +162,8 @@ async fn a_watch_catches_up_and_is_notified_of_compactions() {
 
 #[tokio::test]
 async fn big_responses_are_fragmented_on_request() {
-    let member = Member::with_limits(rpc::Limits { max_request_bytes: 1 << 20, ..limits() });
-    let client = Client::connect(member.address).await;
+    let (_member, client) =
+        Member::with_client(rpc::Limits { max_request_bytes: 1 << 20, ..limits() }).await;
     let value = "x".repeat(900 << 10);
     for key in ["a", "b", "c"] {
         put(&client, key, &value).await;
@@ -333,15 +329,14 @@ async fn a_burst_of_keep_alives_overflows_no_queue() {
 
 #[tokio::test]
 async fn keep_alives_are_served_on_a_connection_without_capacity_for_calls() {
-    let member = Member::with_limits(rpc::Limits {
+    let (_member, client) = Member::with_client(rpc::Limits {
         unwritten_bytes_max: 100_000,
         stall_timeout: NEVER,
         ..limits()
-    });
-    let client = Client::connect(member.address).await;
+    })
+    .await;
     put(&client, "k", &"v".repeat(1_000_000)).await;
-    let mut unread = client.open(RANGE, &[]).await;
-    unread.send_bytes(frame(&get()), true);
+    let mut unread = client.start(RANGE, &[], frame(&get())).await;
     unread.head().await;
     let mut keep_alives = client.open(KEEP_ALIVE, &[]).await;
     for id in 0..3 {
@@ -364,13 +359,7 @@ async fn a_range_stream_equals_a_range() {
     for (limit, range_end, count_only) in
         [(0, "z", false), (20, "z", false), (0, "", false), (0, "a", false), (0, "z", true)]
     {
-        let request = pb::RangeRequest {
-            key: "k00".into(),
-            range_end: range_end.to_owned().into(),
-            limit,
-            count_only,
-            ..Default::default()
-        };
+        let request = pb::RangeRequest { limit, count_only, ..kv::range("k00", range_end) };
         let mut complete = pb::RangeResponse::default();
         let mut stream = client.open("/etcdserverpb.KV/RangeStream", &[]).await;
         stream.send(&request);
@@ -405,12 +394,8 @@ async fn a_target_without_an_order_sorts_each_chunk_of_a_range_stream() {
     for n in 0..25 {
         put(&client, &format!("k{n:02}"), &format!("{}", 99 - n)).await;
     }
-    let by_value = pb::RangeRequest {
-        key: "k".into(),
-        range_end: "l".into(),
-        sort_target: pb::range_request::SortTarget::Value as i32,
-        ..Default::default()
-    };
+    let sort_target = pb::range_request::SortTarget::Value as i32;
+    let by_value = pb::RangeRequest { sort_target, ..kv::range("k", "l") };
     for (limit, keys_only) in [(0, false), (0, true), (8, false)] {
         let request = pb::RangeRequest { limit, keys_only, ..by_value.clone() };
         let mut stream = client.open("/etcdserverpb.KV/RangeStream", &[]).await;
@@ -472,8 +457,7 @@ async fn a_snapshot_is_the_backend_and_its_hash() {
 #[tokio::test]
 async fn streams_that_need_a_leader_end_without_one() {
     let limits = rpc::Limits { election_timeout: Duration::from_millis(10), ..limits() };
-    let member = Member::with_limits(limits);
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::with_client(limits).await;
     let mut needs = client.open(WATCH, &[("hasleader", "true")]).await;
     let mut waits = client.open(WATCH, &[]).await;
     for watch in [&mut needs, &mut waits] {
@@ -490,8 +474,8 @@ async fn streams_that_need_a_leader_end_without_one() {
 
 #[tokio::test]
 async fn a_shutdown_ends_streams_and_lets_calls_finish() {
-    let member = Member::with_limits(rpc::Limits { drain_timeout: NEVER, ..limits() });
-    let client = Client::connect(member.address).await;
+    let (member, client) =
+        Member::with_client(rpc::Limits { drain_timeout: NEVER, ..limits() }).await;
     let mut watch = watch_a(&client).await;
     member.mock.pause();
     let waiting = {

@@ -4,20 +4,13 @@ use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use pb::request_op::Request;
 use pb::response_op::Response;
+use testkit::kv::{self, put};
 
 use crate::client::{PUT, RANGE, TXN};
 use crate::member::Member;
 
-fn put(key: &str, value: &str) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_owned().into(),
-        value: value.to_owned().into(),
-        ..Default::default()
-    }
-}
-
 fn get(key: &str) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.to_owned().into(), ..Default::default() }
+    kv::range(key, "")
 }
 
 fn show(kvs: &[KeyValue]) -> String {
@@ -72,7 +65,7 @@ async fn a_serializable_read_bypasses_consensus() {
 async fn ranges_show_limits_and_counts() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..5 {
-        let _: pb::PutResponse = client.call(PUT, &put(&format!("k{n}"), "v")).await.ok();
+        let _: pb::PutResponse = client.call(PUT, &put(format!("k{n}"), "v")).await.ok();
     }
     let mut range = get("k");
     range.range_end = "l".into();
@@ -91,7 +84,7 @@ async fn ranges_show_limits_and_counts() {
 async fn a_range_of_many_keys_is_read_elsewhere() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..95 {
-        let puts = (0..128).map(|m| op(Request::RequestPut(put(&format!("k{n:02}{m:03}"), "v"))));
+        let puts = (0..128).map(|m| op(Request::RequestPut(put(format!("k{n:02}{m:03}"), "v"))));
         let txn = pb::TxnRequest { success: puts.collect(), ..Default::default() };
         let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
     }
@@ -127,18 +120,12 @@ fn op(request: Request) -> pb::RequestOp {
 #[tokio::test]
 async fn a_transaction_has_a_response_for_each_operation() {
     let (_member, client) = Member::start_with_client().await;
-    let nested = pb::TxnRequest {
-        success: vec![op(Request::RequestPut(put("b", "2")))],
-        ..Default::default()
-    };
-    let txn = pb::TxnRequest {
-        success: vec![
-            op(Request::RequestPut(put("a", "1"))),
-            op(Request::RequestRange(get("a"))),
-            op(Request::RequestTxn(nested)),
-        ],
-        ..Default::default()
-    };
+    let nested = kv::txn([Request::RequestPut(put("b", "2"))]);
+    let txn = kv::txn([
+        Request::RequestPut(put("a", "1")),
+        Request::RequestRange(get("a")),
+        Request::RequestTxn(nested),
+    ]);
     let response: pb::TxnResponse = client.call(TXN, &txn).await.ok();
     assert!(response.succeeded);
     assert_eq!(response.header.map(|header| header.revision), Some(2));
@@ -163,10 +150,7 @@ async fn a_failed_transaction_without_else_has_the_current_revision() {
     for key in ["updated", "deleted", "updated"] {
         let _: pb::PutResponse = client.call(PUT, &put(key, "1")).await.ok();
     }
-    let delete = |key: &'static str| {
-        let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
-        Request::RequestDeleteRange(delete)
-    };
+    let delete = |key: &str| Request::RequestDeleteRange(kv::delete(key, ""));
     let txn = pb::TxnRequest { success: vec![op(delete("deleted"))], ..Default::default() };
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
     let _: pb::PutResponse = client.call(PUT, &put("other", "1")).await.ok();
@@ -180,11 +164,7 @@ async fn a_failed_transaction_without_else_has_the_current_revision() {
                 target_union: Some(pb::compare::TargetUnion::ModRevision(outdated)),
                 ..Default::default()
             };
-            let txn = pb::TxnRequest {
-                compare: vec![unchanged],
-                success: vec![op(change)],
-                failure: Vec::new(),
-            };
+            let txn = pb::TxnRequest { compare: vec![unchanged], ..kv::txn([change]) };
             let response: pb::TxnResponse = client.call(TXN, &txn).await.ok();
             assert!(!response.succeeded && response.responses.is_empty(), "{txn:?}");
             assert_eq!(response.header.map(|header| header.revision), Some(6), "{txn:?}");
@@ -196,10 +176,7 @@ async fn a_failed_transaction_without_else_has_the_current_revision() {
 async fn a_transaction_that_reads_makes_no_proposal() {
     let (member, client) = Member::start_with_client().await;
     let mut read = get("a");
-    let mut txn = pb::TxnRequest {
-        success: vec![op(Request::RequestRange(read.clone()))],
-        ..Default::default()
-    };
+    let mut txn = kv::txn([Request::RequestRange(read.clone())]);
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
     assert_eq!(member.mock.request_counts(), (0, 1));
     read.serializable = true;
@@ -213,7 +190,7 @@ async fn a_transaction_that_reads_makes_no_proposal() {
 async fn compaction_and_its_errors() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..3 {
-        let _: pb::PutResponse = client.call(PUT, &put("a", &n.to_string())).await.ok();
+        let _: pb::PutResponse = client.call(PUT, &put("a", n.to_string())).await.ok();
     }
     let compact = |revision| pb::CompactionRequest { revision, physical: true };
     let response: pb::CompactionResponse =

@@ -4,6 +4,8 @@
 use raft::{Message, MessageType, Snapshot};
 use transport::codec::{AppendDecoder, AppendEncoder, MessageDecoder, MessageEncoder};
 
+use crate::codec::unhex;
+
 const LOCAL_37: u64 = 0xa55f_98b2_b459_f2a9;
 const ETCD_37: u64 = 0xdb12_e543_35a4_3328;
 const LOCAL_35: u64 = 0x2977_ed3d_362d_878f;
@@ -90,12 +92,6 @@ const MESSAGES_35: &[&str] = &[
     "00000000000000410805108f8fb6b1d3a7fbbb291893daebb9b0f4a1cc6520042803308d2840004a0a12080a \
      0228001000180050005800621043616d706169676e5472616e73666572",
 ];
-
-fn unhex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let value = |digit: u8| char::from(digit).to_digit(16).expect("a digit") as u8;
-    digits.chunks(2).map(|pair| value(pair[0]) << 4 | value(pair[1])).collect()
-}
 
 fn appends(captured: &[&str], local: u64, etcd: u64) -> Vec<Message> {
     let mut decoder = AppendDecoder::new(local, etcd);

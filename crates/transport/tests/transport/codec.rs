@@ -12,7 +12,7 @@ use transport::codec::{
 const LOCAL: u64 = 0xb4e4_926e_85f2_3147;
 const REMOTE: u64 = 0x5520_9a07_e772_ae46;
 
-fn unhex(text: &str) -> Vec<u8> {
+pub(crate) fn unhex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     let value = |digit: u8| char::from(digit).to_digit(16).expect("a digit") as u8;
     digits.chunks(2).map(|pair| value(pair[0]) << 4 | value(pair[1])).collect()

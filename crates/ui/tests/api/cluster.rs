@@ -7,7 +7,7 @@ use client::{Client, Compare, Comparison, Config, Put};
 use serde_json::{Value, json};
 use testkit::eventually_async;
 
-use crate::support::{UiServer, b64, connect, field_of_each, options, run, start_ui};
+use crate::support::{UiServer, b64, connect, field_of_each, options, run, run_with_ui, start_ui};
 
 /// Waits until the overview shows a leader and this many of three members. Returns the overview.
 async fn wait_for_responding(ui_server: &UiServer, count: usize) -> Value {
@@ -69,8 +69,7 @@ fn the_ui_reports_quorum_loss() {
 
 #[test]
 fn leases_are_paged() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         for id in [-1, 10, 11] {
             client.lease_grant(600).id(id).await.expect("a lease");
         }

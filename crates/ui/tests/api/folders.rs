@@ -4,12 +4,11 @@ use serde_json::json;
 use testkit::in_time;
 
 use crate::gate::{Gate, TRIGGER};
-use crate::support::{connect, contents, field_of_each, fill, revision, run, start_ui};
+use crate::support::{connect, contents, field_of_each, fill, revision, run, run_with_ui};
 
 #[test]
 fn folders_keep_their_bytes_and_leases() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         let lease = client.lease_grant(600).await.expect("a lease").id;
         fill(&client, "a/", 300).await;
         client.put(b"a/\xff\0", b"\xfe").lease(lease).await.expect("a put");
@@ -41,8 +40,7 @@ fn folders_keep_their_bytes_and_leases() {
 
 #[test]
 fn targets_that_are_too_large_for_one_response_are_compared_in_several() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "a/", 6).await;
         for number in 0..5 {
             client.put(format!("b/{number:05}"), vec![0; 1 << 20]).await.expect("a put");
@@ -57,8 +55,7 @@ fn targets_that_are_too_large_for_one_response_are_compared_in_several() {
 
 #[test]
 fn overlapping_folders_are_rejected() {
-    run(1, async |cluster| {
-        let (ui_server, _) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, _| {
         for (operation, source, target) in [
             ("copy", "a/", "a/"),
             ("rename", "a/", "a/b/"),
@@ -76,8 +73,7 @@ fn overlapping_folders_are_rejected() {
 
 #[test]
 fn a_change_after_the_preview_stops_everything() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "a/", 300).await;
         for (operation, key) in [
             ("rename", "a/00299"),
@@ -106,8 +102,7 @@ fn a_change_after_the_preview_stops_everything() {
 
 #[test]
 fn existing_keys_are_overwritten_only_on_request() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "a/", 3).await;
         client.put("b/00000", "0").await.expect("a put");
         client.put("b/00001", "other").await.expect("a put");

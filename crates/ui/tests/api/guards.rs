@@ -4,12 +4,11 @@
 use hyper::Method;
 use serde_json::json;
 
-use crate::support::{UiServer, b64, connect, fill, options, revision, run, start_ui};
+use crate::support::{UiServer, b64, connect, fill, options, revision, run, run_with_ui};
 
 #[test]
 fn requests_need_the_token_and_the_own_host_and_origin() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         let other = UiServer::start(&client, options()).await;
         assert_eq!(ui_server.token.len(), 32);
         for (name, value, status) in [
@@ -35,8 +34,7 @@ fn requests_need_the_token_and_the_own_host_and_origin() {
 
 #[test]
 fn files_need_no_token_and_carry_the_policy() {
-    run(1, async |cluster| {
-        let (ui_server, _) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, _| {
         for (path, status) in [("/", 200), ("/../Cargo.toml", 404), ("/api/session", 401)] {
             let mut request = ui_server.request("", "");
             *request.method_mut() = Method::GET;
@@ -77,8 +75,7 @@ fn nothing_is_written_without_the_write_flag() {
 
 #[test]
 fn bad_and_excessive_requests_are_rejected() {
-    run(1, async |cluster| {
-        let (ui_server, _) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, _| {
         for (route, body, code) in [
             ("nothing", json!({}), "not_found"),
             ("list", json!({ "prefix": "!" }), "invalid"),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::support::{Lines, UiServer, b64, contents, field_of_each, fill, run, start_ui};
+use crate::support::{Lines, UiServer, b64, contents, field_of_each, fill, run_with_ui};
 
 async fn preview(ui_server: &UiServer, file: impl Into<Bytes>, target: Option<&str>) -> Value {
     let mut request = ui_server.request("preview-import", file);
@@ -15,8 +15,7 @@ async fn preview(ui_server: &UiServer, file: impl Into<Bytes>, target: Option<&s
 
 #[test]
 fn an_export_round_trips_binary_keys_and_values() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "a/", 200).await;
         for (key, value) in [
             (&b"a/"[..], &b""[..]),
@@ -44,8 +43,7 @@ fn an_export_round_trips_binary_keys_and_values() {
 
 #[test]
 fn a_write_after_the_export_is_a_conflict() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "a/", 4).await;
         let file = ui_server.bytes("export", json!({ "prefix": b64("a/") })).await;
         let file =

@@ -2,12 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{UiServer, b64, field_of_each, fill, run, start_ui};
+use crate::support::{UiServer, b64, field_of_each, fill, run_with_ui};
 
 #[test]
 fn a_large_value_is_truncated_but_downloaded_in_full() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         let key = b"<script>\xff\n";
         let value = Vec::from_iter((0..=255).cycle().take(1 << 20));
         client.put(key, value.clone()).await.expect("a put");
@@ -28,8 +27,7 @@ fn a_large_value_is_truncated_but_downloaded_in_full() {
 
 #[test]
 fn writes_check_the_revision_and_keep_the_lease() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         let lease = client.lease_grant(600).await.expect("a lease").id;
         client.put("a", "first").lease(lease).await.expect("a put");
         let at = |expected_revision| json!({ "key": b64("a"), "value": b64("second"), "revision": 2, "mod_revision": expected_revision });
@@ -52,8 +50,7 @@ fn writes_check_the_revision_and_keep_the_lease() {
 
 #[test]
 fn history_goes_back_to_the_creation_or_the_compaction() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         for _ in 0..20 {
             client.put("a", "").await.expect("a put");
             client.put("other", "").await.expect("a put");
@@ -94,8 +91,7 @@ fn history_goes_back_to_the_creation_or_the_compaction() {
 
 #[test]
 fn events_follow_a_listing_without_a_gap() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         let listing = ui_server.call("list", json!({ "prefix": b64("a/") })).await;
         client.put("b", "").await.expect("a put");
         client.put("a/1", "").await.expect("a put");
@@ -118,8 +114,7 @@ fn events_follow_a_listing_without_a_gap() {
 
 #[test]
 fn the_search_finds_parts_of_names_in_order() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "/many/", 300).await;
         for key in ["/a/API.json", "/a/json.api", "/z/api.json", "api"] {
             client.put(key, "").await.expect("a put");
@@ -139,8 +134,7 @@ fn the_search_finds_parts_of_names_in_order() {
 
 #[test]
 fn a_secret_is_sent_only_on_request() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         client.put("config", "password=hunter2").await.expect("a put");
         client.put("config", "moved to the vault").await.expect("a put");
         let mut request = json!({ "key": b64("config"), "revision": 2 });
@@ -160,8 +154,7 @@ fn a_secret_is_sent_only_on_request() {
 
 #[test]
 fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         let put = |ttl| json!({ "key": b64("a"), "value": "", "mod_revision": 0, "ttl": ttl });
         assert_eq!(ui_server.call("put", put(0)).await["error"]["code"], "invalid");
         assert_eq!(ui_server.call("put", put(600)).await["revision"], 2);
@@ -178,8 +171,7 @@ fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
 
 #[test]
 fn the_search_finds_parts_of_values_and_returns_only_names() {
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "/many/", 300).await;
         let large = [&[b'a'; 1 << 20][..], b"b"].concat();
         for (key, value) in [

@@ -40,6 +40,14 @@ pub(crate) fn run(size: usize, test: impl AsyncFnOnce(&mut TestCluster)) {
     embedded::run(test(&mut cluster));
 }
 
+/// Runs a test with one member, and with the web UI and the client of [`start_ui`].
+pub(crate) fn run_with_ui(test: impl AsyncFnOnce(UiServer, Client)) {
+    run(1, async |cluster| {
+        let (ui_server, client) = start_ui(cluster).await;
+        test(ui_server, client).await;
+    });
+}
+
 pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {
     BASE64.encode(bytes.as_ref())
 }

@@ -3,13 +3,12 @@
 use serde_json::json;
 use testkit::{PATIENCE, eventually_async};
 
-use crate::support::{b64, connect, field_of_each, fill, revision, run, start_ui};
+use crate::support::{b64, connect, field_of_each, fill, revision, run, run_with_ui};
 
 #[test]
 fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
     const MIB: u64 = 1 << 20;
-    run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
+    run_with_ui(async |ui_server, client| {
         fill(&client, "/small/", 10).await;
         for _ in 0..24 {
             client.put("/big", vec![0; 100_000]).await.expect("a put");

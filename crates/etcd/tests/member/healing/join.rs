@@ -8,6 +8,7 @@ use testkit::etcd::{Cluster, Launch, refused};
 use testkit::{Scratch, eventually};
 
 use super::{KEYS, empty, filled};
+use crate::support::add_member;
 
 /// Starts a member whose flags would also bootstrap a cluster of `size`.
 fn joining(cluster: &Cluster, number: usize, size: usize, incarnation: &str) -> Launch {
@@ -67,8 +68,7 @@ fn a_member_that_a_move_has_removed_returns_only_when_an_operator_adds_it() {
     assert!(refused(&joining(&cluster, 1, "third").end()).contains("for good"));
     assert_eq!(cluster.list(0).len(), 1);
 
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
-    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    add_member(&cluster, 0, 1, true);
     let existing = ["--initial-cluster-state=existing"];
     cluster.insert(1, joining(&cluster, 1, "third").flags(&existing).start());
     assert_eq!(cluster.list(0).len(), 2);

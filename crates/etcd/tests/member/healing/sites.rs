@@ -2,13 +2,12 @@
 
 use std::fs;
 
-use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use testkit::etcd::{Cluster, Launch, refused};
 use testkit::eventually;
 
 use super::empty;
-use crate::support::freeze;
+use crate::support::{add_member, freeze};
 
 const FLAGS: [&str; 3] = ["--self-heal", "--max-learners=4", "--strict-reconfig-check=false"];
 
@@ -22,12 +21,10 @@ fn sites(name: &str, voters: usize, standbys: usize) -> Cluster {
     cluster.put(0, "first");
     for number in 0..voters {
         let is_decided = || cluster.server(number).page("/version").contains(r#"cluster":"3.7"#);
-        eventually("the cluster's version", || is_decided().then_some(()));
+        eventually("the cluster's version", is_decided);
     }
     for number in voters..voters + standbys {
-        let request =
-            pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
-        let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+        add_member(&cluster, 0, number, true);
         // A new member may query any other, so all must know of it.
         cluster.agree();
         cluster.insert(number, standby(&cluster, number).start());

@@ -162,7 +162,7 @@ fn a_promoted_standby_that_a_failover_has_left_out_serves_no_client() {
     let client = cluster.server(left_out).client();
     eventually("a refusal", || {
         let failure = client.put(b"late", b"v").expect_err("no write for the old cluster");
-        format!("{failure:?}").contains("another cluster has taken over").then_some(())
+        format!("{failure:?}").contains("another cluster has taken over")
     });
     let status = run(&cluster, left_out..left_out + 1, "standby status");
     assert_rejected(status, "voter of the old cluster");

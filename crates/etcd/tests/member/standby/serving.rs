@@ -102,7 +102,7 @@ fn a_standby_that_has_missed_a_failover_serves_no_client_and_the_old_voter_warns
     cluster.server(2).page("/livez");
     for number in [0, 2] {
         let is_known = || cluster.server(number).metrics().get(SUCCESSOR_KNOWN) == Some(&1.0);
-        eventually("the news", || is_known().then_some(()));
+        eventually("the news", is_known);
         assert_rejected(run(&cluster, number..number + 1, DOCTOR), REASON);
     }
     cluster.server_mut(0).wait_for_text(REASON);
@@ -137,8 +137,7 @@ fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_cr
 
     let server = cluster.server(1);
     let client = server.client();
-    let create = RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
-    let create = pb::WatchRequest { request_union: Some(create) };
+    let create = kv::watch("", "", 0);
     assert!(is_unavailable(client.call::<()>("Watch/Watch", &create), "staleness"));
     // The empty transaction reads nothing, and so counts as serializable.
     for method in [
@@ -190,8 +189,7 @@ fn an_empty_standby_sends_watchers_to_another_member() {
     let _empty = standby(&cluster, 2).start_waiting();
     let address = cluster.address(2);
     eventually("the port", || std::net::TcpStream::connect(&address).ok());
-    let create = RequestUnion::CreateRequest(pb::WatchCreateRequest::default());
-    let create = pb::WatchRequest { request_union: Some(create) };
+    let create = kv::watch("", "", 0);
     let client = Client::connect(&address).with_metadata("hasleader", "true");
     assert!(is_unavailable(client.call::<()>("Watch/Watch", &create), "has not caught up"));
 }
@@ -208,7 +206,7 @@ fn nothing_promotes_a_standby_that_joins_or_heals() {
     // The standbys have been candidates for longer than this learner.
     add_learner(&cluster, 3);
     cluster.run(3, 4);
-    eventually("a promotion", || voters(&cluster, 0).contains(&"n3".to_owned()).then_some(()));
+    eventually("a promotion", || voters(&cluster, 0).contains(&"n3".to_owned()));
     assert_eq!(voters(&cluster, 0), ["n0", "n3"]);
 }
 

@@ -132,7 +132,7 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     let mut cluster = sites("standby-day", 1, 1, &[]);
     let old = header(&cluster, 1).cluster_id;
     let timestamp_file = cluster.data(1).join("member/standby-current-at");
-    eventually("a note of the time", || timestamp_file.exists().then_some(()));
+    eventually("a note of the time", || timestamp_file.exists());
     cluster.stop(1);
     cluster.take(0).kill();
     let yesterday = (SystemTime::now() - DAY).duration_since(UNIX_EPOCH).expect("a time");
@@ -213,7 +213,7 @@ fn start_failover(cluster: &Cluster, numbers: &[usize]) {
         post(&cluster.address(number), &json!({ "takeover": plan }).to_string());
         eventually("the new cluster", || {
             let (Ok(text) | Err(text)) = run(cluster, number..number + 1, "standby status");
-            text.contains("comes from a takeover").then_some(())
+            text.contains("comes from a takeover")
         });
     }
 }
@@ -240,9 +240,7 @@ fn outdated_failover(name: &str, numbers: &[usize]) -> Cluster {
     cluster.restart(0);
     // The standby has learned of the failover, so it serves no client.
     let revision = eventually("a write", || cluster.server(0).client().put(b"newer", b"v").ok());
-    eventually("the write at the standby", || {
-        (header(&cluster, 2).revision >= revision).then_some(())
-    });
+    eventually("the write at the standby", || header(&cluster, 2).revision >= revision);
     cluster
 }
 

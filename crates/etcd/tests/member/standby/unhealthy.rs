@@ -51,7 +51,7 @@ fn a_standby_waits_on_a_full_disk_and_then_catches_up() {
     eventually("a write that waits", || {
         io::copy(&mut io::repeat(0), &mut other).expect_err("a full disk");
         write(&cluster, 0);
-        (server.metrics()[r#"etcd_server_standby_out_of_space{cause="disk"}"#] > 0.0).then_some(())
+        server.metrics()[r#"etcd_server_standby_out_of_space{cause="disk"}"#] > 0.0
     });
     server.wait_for_text(r#""msg":"the disk is full, and a write waits"#);
     server.wait_for_text("this member has no space: its disk is full");
@@ -115,7 +115,7 @@ fn a_standby_with_other_data_stops_no_start_and_raises_the_alarm_only_as_a_voter
     cluster.insert(0, voter);
     let series = format!(r#"etcd_server_learner_data_differs{{server_id="{id:x}"}}"#);
     let is_shown = || cluster.server(0).metrics().contains_key(&series);
-    eventually("the metric", || is_shown().then_some(()));
+    eventually("the metric", &is_shown);
     assert_eq!(alarms(&cluster, 0), []);
 
     eventually("the promotion", || run(&cluster, 0..1, &format!("member promote {id:x}")).ok());

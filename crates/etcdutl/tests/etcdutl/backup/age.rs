@@ -189,9 +189,7 @@ fn the_pause_after_a_changed_retention_survives_stops_and_kills_and_does_not_gro
         [("", "--keep 0s"), ("--keep 7d", "--keep 0s"), ("--keep 7d --keep-daily 30d", "--keep 7d")]
     {
         let setup = Setup::new();
-        let first = setup.follow(old, "stored a base");
-        setup.record(2..=2);
-        first.stop();
+        setup.back_up(old, 2..=2);
         let mut seconds_left = 3600;
         for (start, is_killed) in [true, false, false, true, true].into_iter().enumerate() {
             let backup_process = setup.follow(new, "pruning is paused");

@@ -13,9 +13,7 @@ use super::support::{Setup, wait_for};
 fn the_timeline_before_another_history_stays_until_it_is_dropped() {
     for changes in [0, 3] {
         let mut setup = Setup::new();
-        let backup_process = setup.follow("", "stored a base");
-        setup.record(2..=3);
-        backup_process.stop();
+        setup.back_up("", 2..=3);
         setup.serve("emptied");
         (0..changes).for_each(|_| setup.put("other", "history"));
         setup.follow("", "stored a base").stop();
@@ -82,9 +80,7 @@ fn a_starting_backup_process_replaces_a_corrupted_or_incomplete_base() {
 fn other_keys_are_named_and_fail_the_verification() {
     let setup = Setup::new();
     let [old, new] = ["old", "new"].map(|file| setup.make_key(file));
-    let backup_process = setup.follow(&format!("--recipient {old}"), "stored a base");
-    setup.record(2..=2);
-    backup_process.stop();
+    setup.back_up(&format!("--recipient {old}"), 2..=2);
     setup.fails_with("verify --identity new", "fits the newest base");
     let log = setup.follow(&format!("--recipient {new}"), "stored a base").log();
     let first = log.lines().next().expect("a line");
@@ -131,9 +127,7 @@ fn the_timeline_before_a_restore_that_raises_the_revision_stays() {
     // The smallest amount puts the restore right behind the end of the backup.
     for bump in [3, 1_000_000_000] {
         let mut setup = Setup::new();
-        let backup_process = setup.follow("", "stored a base");
-        setup.record(2..=5);
-        backup_process.stop();
+        setup.back_up("", 2..=5);
         setup.succeeds(&format!(
             "restore --at 3 --data-dir new --bump-revision {bump} --mark-compacted"
         ));
@@ -148,9 +142,7 @@ fn the_timeline_before_a_restore_that_raises_the_revision_stays() {
 fn a_compaction_of_only_stored_revisions_is_no_gap() {
     for compacted in [2, 3, 4] {
         let setup = Setup::new();
-        let backup_process = setup.follow("", "stored a base");
-        setup.record(2..=3);
-        backup_process.stop();
+        setup.back_up("", 2..=3);
         (4..=5).for_each(|revision| setup.put("k", &revision.to_string()));
         setup.call(async |client| client.compact(compacted, true).await);
         let _backup_process = setup.follow("", "following");

@@ -33,17 +33,15 @@ fn every_restore_point_becomes_a_snapshot_with_the_hash_of_the_cluster() {
     });
     setup.wait_stored(6);
     backup_process.stop();
-    let hash = |setup: &Setup, revision| {
-        setup.call(async |client| client.hash_kv(&setup.endpoint, revision).await).hash
-    };
-    for (revision, expected) in [1, 2, 3, 4, 6].map(|revision| (revision, hash(&setup, revision))) {
+
+    for (revision, expected) in [1, 2, 3, 4, 6].map(|revision| (revision, setup.hash(revision))) {
         let name = format!("{revision}.db");
         setup.succeeds(&format!("export {name} --at {revision}"));
         assert!(read_snapshot(&setup, &name).len() < 1 << 20);
         etcdutl(&setup, &format!("verify {name}"));
         etcdutl(&setup, &format!("snapshot restore {name} --data-dir new{revision}"));
         setup.serve(&format!("new{revision}"));
-        assert_eq!(hash(&setup, 0), expected, "revision {revision}");
+        assert_eq!(setup.hash(0), expected, "revision {revision}");
     }
     let lease = setup.call(async |client| client.lease_time_to_live(lease, true).await);
     assert_eq!((lease.granted_ttl, lease.keys), (7777, vec!["leased".into()]));
@@ -78,9 +76,7 @@ struct Part {
 #[test]
 fn a_base_of_a_newer_release_is_named_and_can_be_exported() {
     let setup = Setup::new();
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=2);
-    backup_process.stop();
+    setup.back_up("", 2..=2);
     // Replace the base by the same data with another storage version.
     setup.succeeds("restore --at 1 --data-dir newer");
     etcdutl(&setup, "migrate --data-dir newer --target-version 3.8 --force");

@@ -1,11 +1,11 @@
 //! Backup stores that fail or lose objects, and snapshots that arrive corrupted.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::{fs, thread};
 
 use testkit::process::{self, Signal};
-use testkit::{KillOnDrop, eventually, must};
+use testkit::{KillOnDrop, eventually, listen, must};
 
 use super::mock_s3::{Fault, MockS3};
 use super::support::Setup;
@@ -146,8 +146,6 @@ fn a_snapshot_that_fails_verification_is_not_stored() {
 
 /// Starts a proxy that changes a byte in runs of `v` from the member. Returns its address.
 fn corrupting_proxy(endpoint: String) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address").to_string();
     let forward = |mut from: TcpStream, mut to: TcpStream| {
         let mut buffer = [0; 4096];
         while let Ok(length @ 1..) = from.read(&mut buffer) {
@@ -158,30 +156,22 @@ fn corrupting_proxy(endpoint: String) -> String {
         }
         to.shutdown(Shutdown::Both)
     };
-    thread::spawn(move || -> io::Result<()> {
-        loop {
-            let client = listener.accept()?.0;
-            let member = TcpStream::connect(&endpoint)?;
-            for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
-                thread::spawn(move || forward(from, to));
-            }
+    listen(move |client| {
+        let member = TcpStream::connect(&endpoint)?;
+        for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
+            thread::spawn(move || forward(from, to));
         }
-    });
-    address
+        Ok(())
+    })
 }
 
 #[test]
 fn an_error_page_that_repeats_the_password_of_a_proxy_is_not_shown() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let proxy = listener.local_addr().expect("an address");
-    thread::spawn(move || -> io::Result<()> {
-        loop {
-            let mut client = listener.accept()?.0;
-            let mut request = [0; 4096];
-            let length = client.read(&mut request)?;
-            write!(client, "HTTP/1.0 407 No\r\nContent-Length: {length}\r\n\r\n")?;
-            client.write_all(&request[..length])?;
-        }
+    let proxy = listen(|mut client| {
+        let mut request = [0; 4096];
+        let length = client.read(&mut request)?;
+        write!(client, "HTTP/1.0 407 No\r\nContent-Length: {length}\r\n\r\n")?;
+        client.write_all(&request[..length])
     });
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_etcdutl"));
     command.env_clear().env("HTTP_PROXY", format!("http://me:s3cret@{proxy}"));

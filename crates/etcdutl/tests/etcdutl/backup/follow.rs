@@ -2,11 +2,10 @@
 //! `verify --restore`.
 
 use std::fs;
-use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use client::auth::{KeyRange, PermissionType};
-use testkit::{PATIENCE, eventually};
+use testkit::{PATIENCE, eventually, exchange};
 
 use super::mock_s3::{Fault, MockS3};
 use super::support::{Setup, wait_for};
@@ -18,12 +17,8 @@ pub(crate) fn metrics_listener(setup: &Setup) -> (String, String) {
 }
 
 pub(crate) fn http_get(address: &str, path: &str) -> String {
-    let mut socket = TcpStream::connect(address).expect("a connection");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).expect("write");
-    let mut text = String::new();
-    socket.read_to_string(&mut text).expect("an HTTP response");
-    text
+    exchange(address, &format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n"), PATIENCE)
+        .expect("a response")
 }
 
 fn metric(address: &str, name: &str) -> f64 {

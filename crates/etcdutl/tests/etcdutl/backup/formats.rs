@@ -58,9 +58,7 @@ fn only_restoring_needs_the_key_and_errors_name_it() {
 fn after_a_change_of_keys_each_key_restores_its_own_points() {
     let setup = Setup::new();
     let [old, new] = ["old", "new"].map(|file| setup.make_key(file));
-    let backup_process = setup.follow(&format!("--recipient {old}"), "stored a base");
-    setup.record(2..=3);
-    backup_process.stop();
+    setup.back_up(&format!("--recipient {old}"), 2..=3);
     let backup_process = setup.follow(&format!("--recipient {new}"), "the recipients have changed");
     backup_process.wait_for_log("stored a base");
     setup.record(4..=6);
@@ -79,9 +77,7 @@ fn after_a_change_of_keys_each_key_restores_its_own_points() {
 fn a_restored_cluster_is_noticed_without_the_private_key() {
     let mut setup = Setup::new();
     let flags = format!("--recipient {}", setup.make_key("key"));
-    let backup_process = setup.follow(&flags, "stored a base");
-    setup.record(2..=3);
-    backup_process.stop();
+    setup.back_up(&flags, 2..=3);
     setup.succeeds("restore --at 2 --data-dir diverged --identity key");
     setup.serve("diverged");
     setup.put("k", "x");

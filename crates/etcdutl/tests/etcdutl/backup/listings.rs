@@ -7,13 +7,9 @@ use super::support::Setup;
 fn two_timelines() -> (Setup, MockS3) {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=2);
-    backup_process.stop();
+    setup.back_up("", 2..=2);
     setup.serve("emptied");
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=6);
-    backup_process.stop();
+    setup.back_up("", 2..=6);
     (setup, s3)
 }
 

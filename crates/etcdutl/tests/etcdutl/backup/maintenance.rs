@@ -12,9 +12,7 @@ use super::support::Setup;
 #[test]
 fn readers_that_listed_before_a_merge_still_succeed() {
     let setup = Setup::new();
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=12);
-    backup_process.stop();
+    setup.back_up("", 2..=12);
     setup.with_store(async |store| {
         let catalog = Catalog::load(store, None).await?;
         let timeline = &catalog.timelines[0];

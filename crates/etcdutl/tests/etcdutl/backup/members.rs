@@ -1,7 +1,7 @@
 //! Members that cannot serve the backup process, and members with wrong data.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use client::{Compare, Comparison, Put};
 use testkit::etcd::embedded::{Endpoints as _, TestCluster};
-use testkit::{PATIENCE, eventually_async};
+use testkit::{PATIENCE, eventually_async, listen};
 
 use super::support::{BackupProcess, Setup, wait_for};
 
@@ -66,10 +66,9 @@ fn corrupt(cluster: &mut TestCluster) {
 /// Starts a round-robin load balancer for the endpoints. With the switch on, it drops what they
 /// send. A connection that carries the word `SILENCE` drops everything from then on.
 fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let endpoints = endpoints.to_vec();
+    let mut endpoints = endpoints.to_vec();
     let freeze_flag = Arc::new(AtomicBool::new(false));
-    let result = (listener.local_addr().expect("an address").to_string(), Arc::clone(&freeze_flag));
+    let switch = Arc::clone(&freeze_flag);
     let forward = |mut from: TcpStream, mut to: TcpStream, is_frozen: Arc<AtomicBool>| {
         let mut buffer = [0; 4096];
         let mut is_unresponsive = false;
@@ -81,19 +80,17 @@ fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
         }
         to.shutdown(Shutdown::Both)
     };
-    thread::spawn(move || -> io::Result<()> {
-        for endpoint in endpoints.iter().cycle() {
-            let client = listener.accept()?.0;
-            let member = TcpStream::connect(endpoint)?;
-            for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
-                let freeze_flag = Arc::clone(&freeze_flag);
-                to.set_nodelay(true)?;
-                thread::spawn(move || forward(from, to, freeze_flag));
-            }
+    let address = listen(move |client| {
+        let member = TcpStream::connect(&endpoints[0])?;
+        endpoints.rotate_left(1);
+        for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
+            let freeze_flag = Arc::clone(&freeze_flag);
+            to.set_nodelay(true)?;
+            thread::spawn(move || forward(from, to, freeze_flag));
         }
         Ok(())
     });
-    result
+    (address, switch)
 }
 
 #[test]

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
+
+use testkit::listen;
 
 use super::support::Setup;
 
@@ -86,8 +88,14 @@ pub(crate) struct MockS3 {
 impl MockS3 {
     /// Starts a server, and makes it the store of `setup`.
     pub(crate) fn attach(setup: &mut Setup) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        let mock = Self::default();
+        let server = mock.clone();
+        let address = listen(move |socket| {
+            let server = server.clone();
+            thread::spawn(move || server.serve(&socket));
+            Ok(())
+        });
+        let url = format!("http://{address}");
         setup.store = "s3://bucket/some/prefix";
         setup.env_vars = vec![
             ("AWS_ENDPOINT_URL", url.clone()),
@@ -96,13 +104,7 @@ impl MockS3 {
             ("AWS_ACCESS_KEY_ID", "id".to_owned()),
             ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
         ];
-        let mock = Self::default();
-        let handles = std::iter::repeat(mock.clone());
-        thread::spawn(move || {
-            for (socket, mock) in listener.incoming().flatten().zip(handles) {
-                thread::spawn(move || mock.serve(&socket));
-            }
-        });
+
         mock
     }
 

@@ -32,9 +32,7 @@ fn the_output_of_date_names_the_same_time_in_each_zone() {
 #[test]
 fn now_is_the_newest_revision_and_the_future_is_called_that() {
     let setup = Setup::new();
-    let backup_process = setup.follow("", "stored a base");
-    setup.record(2..=3);
-    backup_process.stop();
+    setup.back_up("", 2..=3);
     assert_eq!(setup.succeeds("get --at now"), "\"k\" \"3\"\n");
     assert_eq!(setup.succeeds("diff --from 2 --to now").lines().count(), 2);
     assert_eq!(setup.succeeds("history --to now").lines().count(), 2);

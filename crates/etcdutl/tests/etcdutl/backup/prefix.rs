@@ -1,7 +1,7 @@
 //! Restores one prefix into a running member.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -10,6 +10,7 @@ use client::Put;
 use client::auth::{KeyRange, PermissionType};
 use serde_json::Value;
 use server::settings::ExtraSettings;
+use testkit::listen;
 use testkit::process::output_of;
 
 use super::support::Setup;
@@ -169,19 +170,15 @@ fn intercepted(
     command: &str,
     on_intercept: impl FnOnce() -> bool,
 ) -> (bool, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address");
     let endpoint = setup.endpoint.clone();
     let (reached, is_reached) = mpsc::channel();
     let (decide, decision) = mpsc::channel();
     let gate = Arc::new(Mutex::new(Some((reached, decision))));
-    thread::spawn(move || -> io::Result<()> {
-        loop {
-            let client = listener.accept()?.0;
-            let server = TcpStream::connect(&endpoint)?;
-            let gate = gate.clone();
-            thread::spawn(move || relay(client, server, &gate));
-        }
+    let address = listen(move |client| {
+        let server = TcpStream::connect(&endpoint)?;
+        let gate = gate.clone();
+        thread::spawn(move || relay(client, server, &gate));
+        Ok(())
     });
     let mut command =
         setup.command(&format!("{command} --endpoints {address} --command-timeout 2m"));

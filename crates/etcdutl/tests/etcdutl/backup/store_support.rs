@@ -23,11 +23,7 @@ impl Setup {
     /// Makes the store a copy of one in `fixtures`. Never write those again.
     pub(crate) fn copy_fixture(&self, name: &str) {
         let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
-        for file in files_below(&fixture) {
-            let copy = self.dir.join("store").join(file.strip_prefix(&fixture).expect("below"));
-            fs::create_dir_all(copy.parent().expect("a folder")).expect("create");
-            fs::copy(file, copy).expect("copy");
-        }
+        testkit::copy_dir(&fixture, &self.dir.join("store"));
     }
 
     /// The files of the store whose names begin with `kind`, sorted.

@@ -117,6 +117,10 @@ impl Setup {
         self.call(async |client| client.put(key, value).await);
     }
 
+    pub(crate) fn hash(&self, revision: i64) -> u32 {
+        self.call(async |client| client.hash_kv(&self.endpoint, revision).await).hash
+    }
+
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
         let mut args = line.split_whitespace();
@@ -174,6 +178,14 @@ impl Setup {
         }
     }
 
+    /// Runs a backup process that stores a base and then the revisions of [`Self::record`].
+    #[track_caller]
+    pub(crate) fn back_up(&self, flags: &str, revisions: std::ops::RangeInclusive<i64>) {
+        let backup_process = self.follow(flags, "stored a base");
+        self.record(revisions);
+        backup_process.stop();
+    }
+
     /// Checks a revision that [`Self::record`] has made.
     #[track_caller]
     pub(crate) fn assert_restorable(&self, revision: i64) {
@@ -195,12 +207,7 @@ impl Setup {
 
     /// The file of the object of a kind that begins at a revision.
     pub(crate) fn object(&self, kind: &str, revision: i64) -> PathBuf {
-        let list =
-            |dir: PathBuf| dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-        let mut files = list(self.dir.join("store")).flat_map(list);
-        files
-            .find(|file| file.to_string_lossy().contains(&format!("/{kind}-{revision:012}")))
-            .expect(kind)
+        self.files(&format!("{kind}-{revision:012}")).into_iter().next().expect(kind)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use platform::{Disk as _, OsDisk};
+
 use super::support::Setup;
 
 fn setup_with(dirs: &[&str]) -> Setup {
@@ -16,11 +18,7 @@ fn setup_with(dirs: &[&str]) -> Setup {
 }
 
 fn names(setup: &Setup, dir: &str) -> Vec<String> {
-    let entries = setup.dir.join(dir).read_dir().expect("a folder").flatten();
-    let mut names =
-        Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
-    names.sort();
-    names
+    OsDisk.list(&setup.dir.join(dir)).expect("a folder")
 }
 
 #[test]

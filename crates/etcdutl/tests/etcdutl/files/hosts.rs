@@ -20,7 +20,7 @@ fn has_strace() -> bool {
 fn run_under(test_dir: &TestDir, strace_flags: &str, line: &str) -> (bool, String) {
     let mut strace = Command::new("strace");
     strace
-        .current_dir(&test_dir.0)
+        .current_dir(test_dir.0.path())
         .args(["-f", "-qq", "-o", "trace"])
         .args(strace_flags.split(' '));
     let output = output_of(strace.arg(env!("CARGO_BIN_EXE_etcdutl")).args(line.split(' ')));

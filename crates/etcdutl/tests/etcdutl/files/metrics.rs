@@ -1,10 +1,10 @@
 //! Tests of `dump-metrics`, with scripts and threads in place of servers.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::process::Command;
-use std::{env, fs, thread};
+use std::{env, fs};
 
+use testkit::listen;
 use testkit::process::output_of;
 
 use super::TestDir;
@@ -34,12 +34,9 @@ etcd_network_active_peers{Local="LOCAL_NODE_ID",Remote="REMOTE_PEER_NODE_ID"}
 grpc_server_handled_total{grpc_code="CODE",grpc_method="Put"}
 "#;
 
-/// Starts a server for one request, and returns the command that queries it.
+/// Starts a server with one response, and returns the command that queries it.
 fn command_for(status: &'static str, body: &'static str) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address");
-    thread::spawn(move || {
-        let (mut stream, _) = listener.accept()?;
+    let address = listen(move |mut stream| {
         BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
         write!(stream, "HTTP/1.1 {status}\r\n\r\n{body}")
     });
@@ -69,11 +66,11 @@ fn a_downloaded_server_that_fails_is_reported_and_removed() {
     // A file that this process has written can be busy, while another test's child still has it
     // open.
     let install =
-        output_of(Command::new("install").current_dir(&test_dir.0).args(["script", "curl"]));
+        output_of(Command::new("install").current_dir(test_dir.0.path()).args(["script", "curl"]));
     assert_eq!(install.code, 0, "{install:?}");
     let temporary = test_dir.0.join("temporary");
     fs::create_dir(&temporary).expect("a folder");
-    let path = format!("{}:{}", test_dir.0.display(), env::var("PATH").expect("PATH"));
+    let path = format!("{}:{}", test_dir.0.path().display(), env::var("PATH").expect("PATH"));
     for (version, reason) in [("v3.6.8", "ended with exit status: 7"), ("v3/..", "takes a release")]
     {
         let mut command = test_dir.command(&format!("dump-metrics -download-ver {version}"));

@@ -26,7 +26,7 @@ impl TestDir {
         assert_eq!(verified.code == 0, commands.is_empty(), "{advice}");
         let script = format!("etcdutl() {{ \"$0\" \"$@\"; }}\nexec 2>&1\n{}", commands.join("\n"));
         let mut shell = Command::new("sh");
-        shell.current_dir(&self.0).args(["-ec", &script, env!("CARGO_BIN_EXE_etcdutl")]);
+        shell.current_dir(self.0.path()).args(["-ec", &script, env!("CARGO_BIN_EXE_etcdutl")]);
         let done = output_of(&mut shell);
         let output = String::from_utf8_lossy(&done.stdout).into_owned();
         assert_eq!(done.code, 0, "{advice}{output}");
@@ -127,7 +127,7 @@ fn without_checksums_a_wrong_revision_or_bucket_name_loses_no_record() {
         test_dir.write(&file, &bytes);
         let (advice, _) = test_dir.follow_advice(&format!("./{file}"));
         assert!(test_dir.records(&format!("{file}.salvaged")) == records, "byte {at}: {advice}");
-        assert!(test_dir.0.join(format!("{file}.restored/member/wal")).exists());
+        assert!(test_dir.0.join(&format!("{file}.restored/member/wal")).exists());
     }
 }
 

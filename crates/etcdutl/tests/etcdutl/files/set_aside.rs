@@ -3,16 +3,14 @@
 
 use std::fs;
 
+use platform::{Disk as _, OsDisk};
+
 use super::{DB, TestDir};
 
 pub(super) const RESTORE: &str = "snapshot restore backup.db --set-aside --data-dir data";
 
 pub(super) fn names(test_dir: &TestDir, path: &str) -> Vec<String> {
-    let entries = test_dir.0.join(path).read_dir().expect("a folder").flatten();
-    let mut names =
-        Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
-    names.sort();
-    names
+    OsDisk.list(&test_dir.0.join(path)).expect("a folder")
 }
 
 #[test]

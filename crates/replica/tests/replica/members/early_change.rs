@@ -4,7 +4,7 @@
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use replica::{ConfProposal, Effect, Event, Replica};
 
-use super::{append, elect, from, member, persists, sent, settle, step};
+use super::{append, elect, from, member, persists, run, sent, step};
 
 fn change(change_type: ConfChangeType) -> Entry {
     let data = ConfChange { change_type, node_id: 3, ..ConfChange::default() }.encode_to_vec();
@@ -16,12 +16,10 @@ fn change(change_type: ConfChangeType) -> Entry {
 fn new_leader(inherited: Entry) -> Replica {
     let mut replica = member(1, 7);
     let entries = vec![Entry { term: 1, index: 2, ..inherited }];
-    let effects = step(&mut replica, Event::Peer(Message { entries, ..append(1, 1, 1) }));
-    settle(&mut replica, effects);
+    run(&mut replica, Event::Peer(Message { entries, ..append(1, 1, 1) }));
     let mut leader = elect(replica);
     let stored = Message { index: 3, ..from(2, MessageType::AppResp, 2) };
-    let effects = step(&mut leader, Event::Peer(stored));
-    settle(&mut leader, effects);
+    run(&mut leader, Event::Peer(stored));
     leader
 }
 
@@ -96,8 +94,7 @@ fn a_change_never_takes_effect_if_the_leader_applies_an_election_timeout_late() 
         for event in [forwarded(), local()] {
             let mut leader = new_leader(Entry::default());
             wait(&mut leader, before);
-            let effects = step(&mut leader, event);
-            settle(&mut leader, effects);
+            run(&mut leader, event);
             wait(&mut leader, after);
             assert_eq!(logged_changes(leader, vec![applied()]), expected, "{before}, {after}");
         }
@@ -107,8 +104,7 @@ fn a_change_never_takes_effect_if_the_leader_applies_an_election_timeout_late() 
 #[test]
 fn a_follower_that_applies_late_keeps_a_change_for_only_an_election_timeout() {
     let mut follower = member(1, 7);
-    let effects = step(&mut follower, Event::Peer(append(1, 2, 2)));
-    settle(&mut follower, effects);
+    run(&mut follower, Event::Peer(append(1, 2, 2)));
     let change = ConfChange { node_id: 4, ..ConfChange::default() };
     let proposal = ConfProposal { change, needs_ready_learner: false };
     step(&mut follower, Event::ProposeConfChange(proposal));

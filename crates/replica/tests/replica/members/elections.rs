@@ -3,7 +3,7 @@
 use raft::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use replica::{Event, Options, Replica};
 
-use super::{append, elect, from, member_with, options, sent, settle, step};
+use super::{append, elect, from, member_with, options, run, sent, settle, step};
 
 /// A follower of member 2, in term 1.
 fn follower(id: u64) -> Replica {
@@ -70,8 +70,7 @@ fn a_member_campaigns_after_the_applied_part_of_a_batch_has_left_its_log() {
         let cache_bytes = if has_snapshot { 1 << 20 } else { 0 };
         let mut follower = member_with(Options { cache_bytes, log_bytes: None, ..options(1, 7) });
         let entries = (2..=20).map(|index| Entry { term: 1, index, ..Entry::default() }).collect();
-        let effects = step(&mut follower, Event::Peer(Message { entries, ..append(1, 1, 20) }));
-        settle(&mut follower, effects);
+        run(&mut follower, Event::Peer(Message { entries, ..append(1, 1, 20) }));
         let metadata = SnapshotMetadata { index: 10, term: 1, ..SnapshotMetadata::default() };
         let snapshot = has_snapshot.then(|| Snapshot { metadata, ..Snapshot::default() });
         step(&mut follower, Event::Applied { index: 10, conf_changes: Vec::new(), snapshot });

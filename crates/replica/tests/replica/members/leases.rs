@@ -464,8 +464,7 @@ fn after_a_leader_has_gone_only_candidates_that_outwait_it_get_an_early_vote() {
     {
         let mut voter = follower(3).0;
         for _ in 0..ticks {
-            let effects = step(&mut voter, Event::Tick);
-            settle(&mut voter, effects);
+            run(&mut voter, Event::Tick);
         }
         let effects = step(&mut voter, Event::Peer(request.clone()));
         let vote = sent(settle(&mut voter, effects), MessageType::PreVoteResp);

@@ -12,21 +12,13 @@ fn response_to_read(mut replica: Replica, sender: u64, term: u64) -> Vec<Message
 
 /// Member 1 as the leader of term 2, with these voters and the learner 9.
 fn leader_of(voters: &[u64]) -> Replica {
-    let boot = Boot::Restart {
-        hard_state: HardState { term: 1, vote: 0, commit: 1 },
-        before_first: EntryId::default(),
-        entries: vec![Entry { term: 1, index: 1, ..Entry::default() }],
-        conf_state: ConfState { learners: vec![9], ..ConfState::from_voters(voters.to_vec()) },
-        applied: 1,
-    };
-    let mut replica = Replica::new(options(1, 7), boot).expect("a member");
+    let mut replica = member_of(options(1, 7), voters, &[9]);
     let ticks = (0..20).map(|_| Event::Tick);
     let responses = [MessageType::VoteResp, MessageType::AppResp].into_iter().flat_map(|kind| {
         voters[1..].iter().map(move |id| Event::Peer(Message { index: 2, ..from(*id, kind, 2) }))
     });
     for event in ticks.chain(responses) {
-        let effects = step(&mut replica, event);
-        settle(&mut replica, effects);
+        run(&mut replica, event);
     }
     assert_eq!(replica.committed(), 2);
     replica

@@ -28,19 +28,12 @@ struct Leader {
 impl Leader {
     /// Its last snapshot is at index 12.
     fn new() -> Self {
-        let boot = Boot::Restart {
-            hard_state: HardState { term: 1, vote: 0, commit: 1 },
-            before_first: EntryId::default(),
-            entries: vec![Entry { term: 1, index: 1, ..Entry::default() }],
-            conf_state: ConfState { learners: vec![4], ..ConfState::from_voters(vec![1, 2, 3]) },
-            applied: 1,
-        };
-        let replica = Replica::new(Options { log_bytes: None, ..options(1, 7) }, boot);
+        let replica = member_of(Options { log_bytes: None, ..options(1, 7) }, &[1, 2, 3], &[4]);
         let disk = MemDisk::new();
         let segments = wal::Options { segment_bytes: SEGMENT_BYTES, ..wal::Options::default() };
         let log = Wal::create(disk.clone(), Path::new(DIR), &wal::Metadata::default(), segments);
         let mut leader = Self {
-            replica: elect(replica.expect("a member")),
+            replica: elect(replica),
             disk,
             log: log.expect("a log"),
             retention: Retention::default(),

@@ -3,17 +3,9 @@
 use super::*;
 
 fn lone_leader(learners: Vec<u64>) -> Replica {
-    let boot = Boot::Restart {
-        hard_state: HardState { term: 1, vote: 0, commit: 1 },
-        before_first: EntryId::default(),
-        entries: vec![Entry { term: 1, index: 1, ..Entry::default() }],
-        conf_state: ConfState { learners, ..ConfState::from_voters(vec![1]) },
-        applied: 1,
-    };
-    let mut replica = Replica::new(options(1, 7), boot).expect("a member");
+    let mut replica = member_of(options(1, 7), &[1], &learners);
     assert!(replica.needs_ticks(), "it does not lead yet");
-    let effects = step(&mut replica, Event::Tick);
-    settle(&mut replica, effects);
+    run(&mut replica, Event::Tick);
     apply_all(&mut replica);
     replica
 }
