@@ -75,7 +75,7 @@ pub enum Refusal {
 pub enum Cause {
     /// That of the WAL or of a snapshot file.
     #[error("the log cannot be read: {0}")]
-    Wal(wal::Error),
+    Wal(Box<wal::Error>),
     /// That of a database file.
     #[error(transparent)]
     Database(bolt::Error),
@@ -97,7 +97,7 @@ impl From<wal::Error> for Refusal {
             }
             _ => Self::Disk,
         };
-        class(Cause::Wal(error))
+        class(Cause::Wal(Box::new(error)))
     }
 }
 

@@ -31,7 +31,7 @@ impl StartFailure {
         match refusal {
             Refusal::InUse(cause) | Refusal::Disk(cause) | Refusal::Corrupted(cause) => match cause
             {
-                Cause::Wal(error) => error.into(),
+                Cause::Wal(error) => LaunchError::Wal(*error),
                 Cause::Database(error) => backend::Error::Bolt(error).into(),
                 Cause::Backend(error) => error.into(),
                 Cause::Record(error) => LaunchError::database(&db, &error),
