@@ -42,9 +42,9 @@ impl FirstStart {
 }
 
 impl<D: Disk> Opened<D> {
-    /// Starts a member for which [`Prepared::open`](super::Prepared::open) has found no state. A first start that was
-    /// interrupted before anything was in the WAL is redone: without the entries that add the
-    /// initial members, none of them could ever be elected.
+    /// Starts a member that has no state. A first start that was interrupted before anything was in
+    /// the WAL is redone: without the entries that add the initial members, none of them could ever
+    /// be elected.
     ///
     /// # Errors
     /// If the IDs are not those of the WAL, or not those that self-healing has admitted, or if the
