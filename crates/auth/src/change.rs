@@ -7,7 +7,7 @@ use api::authpb::permission::Type;
 use api::authpb::{Permission, User, UserAddOptions};
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
-use backend::{Backend, Bucket};
+use backend::{AUTH_ENABLED_KEY, AUTH_REVISION_KEY, Backend, Bucket};
 use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::{DecodeError, Message};
@@ -19,13 +19,39 @@ use crate::request::{
     UserAdd, UserRole, decode_hash,
 };
 use crate::role::Role;
-use crate::store::{Answer, save_enabled, save_revision};
 use crate::{LogMessage, Token, TokenChange};
 
 /// The default of etcd's `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;
 
 type Result<T> = std::result::Result<T, api::Error>;
+
+/// The result of a request about users, roles or authentication.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// The request was applied.
+    Done,
+    /// A user has authenticated.
+    Authenticated {
+        /// The user.
+        user: Arc<str>,
+        /// The token that the client sends from now on.
+        token: Token,
+    },
+    /// The status of authentication.
+    Status {
+        /// Whether it is on.
+        enabled: bool,
+    },
+    /// The roles of a user.
+    UserGet(Vec<String>),
+    /// The names of all users.
+    UserList(Vec<String>),
+    /// The permissions of a role.
+    RoleGet(Vec<Permission>),
+    /// The names of all roles.
+    RoleList(Vec<String>),
+}
 
 /// The state needed to apply one entry.
 pub(crate) struct Change<'a> {
@@ -424,4 +450,12 @@ pub(crate) fn is_valid_range(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     let is_open = range_end.as_ref() == [0];
     !key.is_empty() && (range_end.is_empty() || is_open || key < range_end)
+}
+
+pub(crate) fn save_revision(backend: &mut Backend, revision: u64) {
+    backend.put(Bucket::Auth, AUTH_REVISION_KEY, Bytes::copy_from_slice(&revision.to_be_bytes()));
+}
+
+fn save_enabled(backend: &mut Backend, is_enabled: bool) {
+    backend.put(Bucket::Auth, AUTH_ENABLED_KEY, Bytes::copy_from_slice(&[u8::from(is_enabled)]));
 }

@@ -27,11 +27,12 @@ mod token;
 mod tokens;
 
 pub use auth_state::ROOT;
+pub use change::Answer;
 pub use grant::GrantPlan;
 pub use identity::{Access, Identity};
 pub use log_message::LogMessage;
 pub use reader::{Checks, Reader};
 pub use request::NAME_BYTES_MAX;
-pub use store::{Answer, RestoreError, Store};
+pub use store::{RestoreError, Store};
 pub use token::Token;
 pub use tokens::{TokenChange, Tokens};

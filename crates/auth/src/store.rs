@@ -4,17 +4,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::authpb::{self, Permission, User};
+use api::authpb::{self, User};
 use api::internal::OpRef;
 use backend::{AUTH_ENABLED_KEY, AUTH_REVISION_KEY, Backend, Bucket};
-use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::{DecodeError, Message};
 
 use crate::auth_state::AuthState;
-use crate::change::Change;
+use crate::change::{Answer, Change, save_revision};
 use crate::role::Role;
-use crate::{LogMessage, Reader, Token, TokenChange};
+use crate::{LogMessage, Reader, TokenChange};
 
 /// The first revision of etcd's store, even if authentication is disabled.
 const REVISION_FIRST: u64 = 1;
@@ -23,33 +22,6 @@ const REVISION_FIRST: u64 = 1;
 #[derive(Debug)]
 pub struct Store {
     reader: Reader,
-}
-
-/// The result of a request about users, roles or authentication.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
-    /// The request was applied.
-    Done,
-    /// A user has authenticated.
-    Authenticated {
-        /// The user.
-        user: Arc<str>,
-        /// The token that the client sends from now on.
-        token: Token,
-    },
-    /// The status of authentication.
-    Status {
-        /// Whether it is on.
-        enabled: bool,
-    },
-    /// The roles of a user.
-    UserGet(Vec<String>),
-    /// The names of all users.
-    UserList(Vec<String>),
-    /// The permissions of a role.
-    RoleGet(Vec<Permission>),
-    /// The names of all roles.
-    RoleList(Vec<String>),
 }
 
 /// Why users and roles could not be read; the caller stops the process.
@@ -177,12 +149,4 @@ fn decode_records<M: Message + Default>(
         }
     })?;
     records
-}
-
-pub(crate) fn save_revision(backend: &mut Backend, revision: u64) {
-    backend.put(Bucket::Auth, AUTH_REVISION_KEY, Bytes::copy_from_slice(&revision.to_be_bytes()));
-}
-
-pub(crate) fn save_enabled(backend: &mut Backend, is_enabled: bool) {
-    backend.put(Bucket::Auth, AUTH_ENABLED_KEY, Bytes::copy_from_slice(&[u8::from(is_enabled)]));
 }

@@ -39,7 +39,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::catalog::timeline_ids;
-use crate::{Discontinuity, Error, Result, Retention, Store, local_db, location};
+use crate::{Discontinuity, Error, Result, Retention, Store, local_db, store};
 use base_scheduler::{BaseScheduler, PendingSnapshot};
 use clock::Clock;
 use hash_check::HashChecker;
@@ -128,7 +128,7 @@ fn log_startup(store: &Store) {
     let encryption =
         if labels.is_empty() { "none".to_owned() } else { format!("to {}", labels.join(" ")) };
     info!(store = store.name(), encryption, "starting the follower");
-    if let Some(variable) = location::endpoint_variable()
+    if let Some(variable) = store::endpoint_variable()
         && store.is_new_directory()
     {
         warn!(

@@ -7,7 +7,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
 
 use crate::Nanos;
-use crate::hash::RecordedHash;
+use crate::block::Block;
 use crate::idle::WriterInfo;
 
 /// The lengths of the two parts of a [`fingerprint`].
@@ -29,6 +29,20 @@ pub struct RestorePoint {
     /// At this time the next revision did not exist.
     #[prost(int64, tag = "3")]
     pub current_until: Nanos,
+}
+
+/// A [`ClusterHash`](crate::ClusterHash) in an object that is readable without a key. It is
+/// encrypted, since it lets a reader test guesses of values.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RecordedHash {
+    #[prost(int64, tag = "1")]
+    pub(crate) revision: i64,
+    #[prost(uint32, tag = "2")]
+    pub(crate) member_count: u32,
+    #[prost(int64, tag = "3")]
+    pub(crate) time: Nanos,
+    #[prost(message, required, tag = "4")]
+    pub(crate) encrypted_hash: Block,
 }
 
 /// The metadata of a base snapshot. It is written after all the parts.

@@ -17,9 +17,9 @@ use bolt::ReadTx;
 use mvcc::Rev;
 use prost::Message;
 
-use crate::block::Block;
+use crate::format::RecordedHash;
 use crate::local_db::{invalid, scratch_file};
-use crate::{Nanos, Result, Store, local_db, now};
+use crate::{Result, Store, local_db, now};
 
 /// The bytes of database per partition.
 const PARTITION_BYTES: u64 = 8 << 20;
@@ -74,20 +74,6 @@ impl ClusterHash {
         let is_equal = hash == self.hash;
         Ok(if is_ambiguous && !is_equal { None } else { Some(is_equal) })
     }
-}
-
-/// A [`ClusterHash`] in an object that is readable without a key. It is encrypted, since it lets a
-/// reader test guesses of values.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct RecordedHash {
-    #[prost(int64, tag = "1")]
-    pub(crate) revision: i64,
-    #[prost(uint32, tag = "2")]
-    pub(crate) member_count: u32,
-    #[prost(int64, tag = "3")]
-    pub(crate) time: Nanos,
-    #[prost(message, required, tag = "4")]
-    encrypted_hash: Block,
 }
 
 impl RecordedHash {

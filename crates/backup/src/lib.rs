@@ -29,7 +29,6 @@ mod keys;
 mod lineage;
 mod listing;
 mod local_db;
-mod location;
 mod merge;
 mod name;
 mod object;

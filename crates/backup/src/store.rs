@@ -3,6 +3,7 @@
 mod bucket;
 mod directory;
 mod list;
+mod location;
 #[cfg(test)]
 mod tests;
 
@@ -16,16 +17,16 @@ use bytes::Bytes;
 use object_store::{ObjectStore, ObjectStoreExt};
 use prost::Message;
 
+use self::location::Clients;
 use crate::block::Block;
 use crate::format::{PART_BYTES, Segment, fingerprint};
 use crate::listing::ScratchSpace;
-use crate::location::{self, Clients};
 use crate::name::ObjectName;
 use crate::object::{Object, parse};
 use crate::{Discontinuity, Encryption, Error, Loss, Result, TimelineId};
-pub(crate) use bucket::{Bucket, Connector};
-pub(crate) use directory::Directory;
-pub(crate) use list::{Lister, ObjectRange};
+use list::Lister;
+pub(crate) use list::ObjectRange;
+pub(crate) use location::endpoint_variable;
 
 /// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys
 /// comes near it.

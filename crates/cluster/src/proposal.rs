@@ -65,12 +65,12 @@ pub enum ProposalError {
 
 /// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and
 /// `others` are the other members, with their releases as far as those are known. etcd
-/// does not report its limit, so it counts as the default of one. Only the members for which
-/// `is_checked` holds must be known to accept the learner.
+/// does not report its limit, so it counts as the default of one. The members for which
+/// `is_exempt` holds need not be known to accept the learner.
 fn check_learner_limit<'a>(
     limit: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
-    is_checked: impl Fn(&(&Member, Option<PeerRelease>)) -> bool,
+    is_exempt: impl Fn(&(&Member, Option<PeerRelease>)) -> bool,
 ) -> Result<(), ProposalError> {
     let learners = others.clone().filter(|(member, _)| member.is_learner).count();
     if learners >= limit {
@@ -82,7 +82,7 @@ fn check_learner_limit<'a>(
     if learners == 0 {
         return Ok(());
     }
-    match first_unverified(others.filter(|other| is_checked(other)), learners + 1) {
+    match first_unverified(others.filter(|other| !is_exempt(other)), learners + 1) {
         Some(id) => Err(ProposalError::NoRoomAt(id)),
         None => Ok(()),
     }
@@ -102,9 +102,10 @@ pub fn check_room_for_learner<'a>(
     max_learners: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
 ) -> Result<(), ProposalError> {
-    check_learner_limit(learner_limit(version, max_learners), others, |(member, release)| {
-        !member.is_learner || release.is_some() || !is_version_decided(version)
-    })
+    let is_exempt = |(member, release): &(&Member, Option<PeerRelease>)| {
+        member.is_learner && release.is_none() && is_version_decided(version)
+    };
+    check_learner_limit(learner_limit(version, max_learners), others, is_exempt)
 }
 
 /// The first member that runs or has started, and is not known to run quorate with a limit that
@@ -174,7 +175,7 @@ impl Cluster {
             let local_release = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
             let local = self.member(self.local_id).map(|member| (member, local_release));
             let members = self.peers_with_releases(releases).chain(local);
-            return check_learner_limit(self.learner_limit(), members, |_| true);
+            return check_learner_limit(self.learner_limit(), members, |_| false);
         }
         self.member(change.node_id).ok_or(ProposalError::NotFound)?;
         // A learner with a wrong URL keeps a new cluster from getting its version, so the members'

@@ -16,7 +16,7 @@ use super::member_hashes::{DELAY_MAX, HashPoll, check_member_hashes, common_revi
 use super::members::{Member, Probe};
 use super::recorder::FlushProgress;
 use super::start::SessionHistory;
-use crate::hash::RecordedHash;
+use crate::format::RecordedHash;
 use crate::time::between;
 use crate::{ClusterHash, Error, Result};
 

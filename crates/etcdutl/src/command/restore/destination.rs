@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use cobra::Input;
 use platform::fs::{self, DirEntry, File, Stat as _, TryLockError};
 use platform::{Disk, Open, OsDisk};
+use replica::DIR_MODE;
 use replica::data_dir::DataDir;
 
 use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
@@ -14,7 +15,6 @@ use crate::database::LockTimeout;
 use crate::failure::{Failure, Result};
 use crate::log;
 
-pub(super) const DIR_MODE: u32 = 0o700;
 /// The directory in which `fsck` puts the files that it recovers. A new ext4 volume has it, and
 /// only root can read it.
 const LOST_AND_FOUND: &str = "lost+found";

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use platform::fs::{self, DirEntry, Stat as _};
 use platform::{Disk, OsDisk};
+use replica::DIR_MODE;
 use replica::data_dir::MEMBER;
 use replica::survey::{Access, Locked};
 
-use super::destination::DIR_MODE;
 use crate::command::quoted;
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};

@@ -12,9 +12,12 @@ use platform::{Disk, OsDisk};
 use replica::data_dir::DataDir;
 use url::{Host, Url};
 
+use super::StoreOptions;
+use super::bucket::{Bucket, Connector};
+use super::directory::Directory;
+use super::list::Lister;
 use crate::name::OWNER;
-use crate::store::{Bucket, Connector, Directory, Lister};
-use crate::{StoreOptions, TimelineId, host_lookup};
+use crate::{ TimelineId, host_lookup};
 
 /// How many times a request to S3 is retried before the caller sees the error.
 const RETRIES: usize = 3;
