@@ -87,7 +87,8 @@ impl CachedConfig {
         authorities: Option<Arc<Authorities>>,
     ) -> Result<Self, Error> {
         let sessions = Arc::<SessionValidity>::default();
-        let verifier = client_verifier(options, authorities.clone(), Arc::clone(&sessions));
+        let verifier =
+            client_verifier(options, authorities.clone(), Arc::clone(&sessions), <[u8]>::to_vec);
         let ticketer = Ticketer::new().map_err(config_error)?;
         let config_with = |provider: CryptoProvider| -> Result<ServerConfig, Error> {
             let mut config =
@@ -390,14 +391,13 @@ impl Shared {
         offered_groups: &[NamedGroup],
     ) -> Result<Arc<ServerConfig>, Error> {
         let Self { options, protocols, identity, .. } = self;
-        let verifier =
-            client_verifier(options, self.authorities.as_ref().map(Bundle::get), Arc::default());
+        let authorities = self.authorities.as_ref().map(Bundle::get);
+        let verifier = client_verifier(options, authorities, Arc::default(), transcript::restored);
         let mut provider = options.provider();
         if !key_exchange::prefers_p384(offered_groups) {
             provider = key_exchange::without_p384(provider);
         }
         let provider = transcript::provider(provider);
-        let verifier = transcript::verifier(verifier);
         let mut config = base_config(options, protocols, identity, provider, verifier)?;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -409,15 +409,11 @@ fn client_verifier(
     options: &Options,
     authorities: Option<Arc<Authorities>>,
     sessions: Arc<SessionValidity>,
+    as_signed: fn(&[u8]) -> Vec<u8>,
 ) -> Arc<dyn ClientCertVerifier> {
-    match authorities {
-        None => Arc::new(NoClientAuth),
-        Some(authorities) => Arc::new(ClientVerifier {
-            authorities,
-            allowed_names: AllowedNames::of(options),
-            sessions,
-        }),
-    }
+    let Some(authorities) = authorities else { return Arc::new(NoClientAuth) };
+    let allowed_names = AllowedNames::of(options);
+    Arc::new(ClientVerifier { authorities, allowed_names, sessions, as_signed })
 }
 
 /// A configuration without the settings for resuming sessions.

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use rustls::client::ResolvesClientCert;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -91,11 +90,10 @@ impl Connector {
         };
         let protocols: Vec<Vec<u8>> =
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-        // Reports unusable versions and cipher suites now, rather than with the first connection.
-        client_config(options, &protocols, identity.clone(), None, None, Arc::default())?;
         let options = options.clone();
-        let config = Mutex::new(None);
-        let inner = Inner { options, protocols, identity, trust, config };
+        let inner = Inner { options, protocols, identity, trust, config: Mutex::new(None) };
+        // Reports unusable versions and cipher suites now, rather than with the first connection.
+        inner.new_config(None, None, Arc::default())?;
         Ok(Self(Arc::new(Mutex::new(Arc::new(inner)))))
     }
 
@@ -181,16 +179,8 @@ impl Inner {
         {
             return Ok(Arc::clone(&current.config));
         }
-        let identity = self.identity.clone();
         let sessions = Arc::<SessionValidity>::default();
-        let config = client_config(
-            &self.options,
-            &self.protocols,
-            identity,
-            authorities.clone(),
-            None,
-            Arc::clone(&sessions),
-        )?;
+        let config = self.new_config(authorities.clone(), None, Arc::clone(&sessions))?;
         *current =
             Some(CachedConfig { authorities, local_cert, sessions, config: Arc::clone(&config) });
         Ok(config)
@@ -199,43 +189,31 @@ impl Inner {
     /// A configuration for one connection, which verifies the server for `name`. It shares no
     /// sessions with others.
     fn config_for_server_name(&self, name: &str) -> Result<Arc<ClientConfig>, Error> {
-        let identity = self.identity.clone();
-        let authorities = self.trust.authorities();
-        client_config(
-            &self.options,
-            &self.protocols,
-            identity,
-            authorities,
-            Some(name),
-            Arc::default(),
-        )
+        self.new_config(self.trust.authorities(), Some(name), Arc::default())
     }
-}
 
-fn client_config(
-    options: &Options,
-    protocols: &[Vec<u8>],
-    identity: Option<Arc<Identity>>,
-    authorities: Option<Arc<Authorities>>,
-    name: Option<&str>,
-    sessions: Arc<SessionValidity>,
-) -> Result<Arc<ClientConfig>, Error> {
-    let name = name.or(options.server_name.as_deref()).map(str::to_owned);
-    let allowed_names = if options.has_cert() { AllowedNames::of(options) } else { None };
-    let verifier = ServerVerifier { authorities, name, allowed_names, sessions };
-    let builder = ClientConfig::builder_with_provider(Arc::new(options.provider()))
-        .with_protocol_versions(&options.versions()?)
-        .map_err(|error| Error::Options(format!("tls: {error}")))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match identity {
-        Some(identity) => {
-            builder.with_client_cert_resolver(identity as Arc<dyn ResolvesClientCert>)
-        }
-        None => builder.with_no_client_auth(),
-    };
-    config.alpn_protocols = protocols.to_vec();
-    Ok(Arc::new(config))
+    fn new_config(
+        &self,
+        authorities: Option<Arc<Authorities>>,
+        name: Option<&str>,
+        sessions: Arc<SessionValidity>,
+    ) -> Result<Arc<ClientConfig>, Error> {
+        let Self { options, protocols, identity, .. } = self;
+        let name = name.or(options.server_name.as_deref()).map(str::to_owned);
+        let allowed_names = if options.has_cert() { AllowedNames::of(options) } else { None };
+        let verifier = ServerVerifier { authorities, name, allowed_names, sessions };
+        let builder = ClientConfig::builder_with_provider(Arc::new(options.provider()))
+            .with_protocol_versions(&options.versions()?)
+            .map_err(|error| Error::Options(format!("tls: {error}")))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match identity.clone() {
+            Some(identity) => builder.with_client_cert_resolver(identity),
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = protocols.clone();
+        Ok(Arc::new(config))
+    }
 }
 
 /// The certificate that a client presents: its own, or that of the server to which it belongs.

@@ -122,6 +122,8 @@ pub(crate) struct ClientVerifier {
     pub(crate) authorities: Arc<Authorities>,
     pub(crate) allowed_names: Option<AllowedNames>,
     pub(crate) sessions: Arc<SessionValidity>,
+    /// Turns the messages that rustls has seen into those that a TLS 1.2 client has signed.
+    pub(crate) as_signed: fn(&[u8]) -> Vec<u8>,
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -152,7 +154,7 @@ impl ClientCertVerifier for ClientVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_signature(message, leaf, signed, false)
+        verify_signature(&(self.as_signed)(message), leaf, signed, false)
     }
 
     fn verify_tls13_signature(

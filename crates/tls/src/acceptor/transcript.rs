@@ -5,17 +5,11 @@
 //! client's signature. If a `ClientHello` were not restored, the two sides would compute different
 //! hashes, and the handshake would fail.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
-use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, SignatureScheme, SupportedCipherSuite,
-    Tls12CipherSuite, Tls13CipherSuite,
-};
+use rustls::{SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite};
 
 use super::hello::swap_sni_extension_type;
 use crate::suites;
@@ -30,11 +24,6 @@ pub(super) fn provider(inner: CryptoProvider) -> CryptoProvider {
         inner.cipher_suites.iter().any(|chosen| chosen.suite() == suite.suite())
     };
     CryptoProvider { cipher_suites: SUITES.iter().copied().filter(is_chosen).collect(), ..inner }
-}
-
-/// The same verifier, which restores the `ClientHello` before it checks a signature of TLS 1.2.
-pub(super) fn verifier(inner: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
-    Arc::new(HelloRestoring(inner))
 }
 
 fn restoring_suite(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
@@ -54,13 +43,14 @@ fn restoring_suite(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
     }
 }
 
-fn restored(messages: &[u8]) -> Vec<u8> {
+/// The messages of a handshake as the client has sent them.
+pub(super) fn restored(messages: &[u8]) -> Vec<u8> {
     let mut messages = messages.to_vec();
     swap_sni_extension_type(&mut messages);
     messages
 }
 
-/// Wraps a hash, its running state or a verifier.
+/// Wraps a hash or its running state.
 #[derive(Debug)]
 struct HelloRestoring<T>(T);
 
@@ -97,51 +87,6 @@ impl Context for HelloRestoring<Box<dyn Context>> {
 
     fn update(&mut self, data: &[u8]) {
         self.0.update(&restored(data));
-    }
-}
-
-impl ClientCertVerifier for HelloRestoring<Arc<dyn ClientCertVerifier>> {
-    fn offer_client_auth(&self) -> bool {
-        self.0.offer_client_auth()
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        self.0.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        self.0.verify_client_cert(leaf, intermediates, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        messages: &[u8],
-        leaf: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(&restored(messages), leaf, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, leaf, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
     }
 }
 
