@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use crate::request::PutRequestRef;
 use crate::schema::{self, Field, Kind, Message};
-use crate::wire::{self, Reader, Value};
+use crate::wire::{self, Value};
 
 /// How many levels of nested transactions are written. Deeper ones are written as `...`.
 const DEPTH_MAX: usize = 100;
@@ -160,9 +160,8 @@ fn write_nonzero(out: &mut String, name: &str, value: i64) {
 fn text(message: &Message, bytes: &[u8]) -> String {
     let mut out = String::new();
     for field in message.fields {
-        let mut reader = Reader::new(bytes);
         let mut values = Vec::new();
-        while let Ok(Some(wire::Field { number, value })) = reader.next_field() {
+        for wire::Field { number, value } in wire::fields(bytes) {
             if number == field.number {
                 if !field.is_list {
                     values.clear();
@@ -240,29 +239,14 @@ fn escape(bytes: &[u8], is_octal: bool, out: &mut String) {
 
 /// The last field with this number.
 fn last_field(message: &[u8], number: u32) -> Option<Value<'_>> {
-    let mut reader = Reader::new(message);
-    let mut found = None;
-    while let Ok(Some(field)) = reader.next_field() {
-        if field.number == number {
-            found = Some(field.value);
-        }
-    }
-    found
+    wire::fields(message).filter(|field| field.number == number).last().map(|field| field.value)
 }
 
 /// The fields that hold messages, in order, up to the first that can't be read.
 fn message_fields(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
-    let mut reader = Reader::new(message);
-    std::iter::from_fn(move || {
-        loop {
-            match reader.next_field() {
-                Ok(Some(wire::Field { number, value: Value::Bytes(part) })) => {
-                    return Some((number, part));
-                }
-                Ok(Some(_)) => {}
-                Ok(None) | Err(_) => return None,
-            }
-        }
+    wire::fields(message).filter_map(|field| match field.value {
+        Value::Bytes(part) => Some((field.number, part)),
+        _ => None,
     })
 }
 

@@ -71,6 +71,13 @@ pub struct Field<'a> {
     pub value: Value<'a>,
 }
 
+/// The fields of a message, up to the first error.
+#[inline]
+pub fn fields(message: &[u8]) -> impl Iterator<Item = Field<'_>> {
+    let mut reader = Reader::new(message);
+    std::iter::from_fn(move || reader.next_field().ok().flatten()).fuse()
+}
+
 /// Reads a message field by field.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {

@@ -2,13 +2,8 @@
 
 /// The key for a number: its signed varint, padded with zeros or cut to `size` bytes.
 pub(crate) fn key(number: u64, size: usize) -> Vec<u8> {
-    let mut rest = number << 1;
     let mut key = Vec::with_capacity(size);
-    while rest >= 0x80 {
-        key.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    key.push(rest as u8);
+    api::wire::append_varint(&mut key, number << 1);
     key.resize(size, 0);
     key
 }

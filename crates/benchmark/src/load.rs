@@ -74,7 +74,7 @@ pub(crate) async fn join_all<T: 'static>(
 ) -> Result<Vec<T>, Failure> {
     let mut results = Vec::new();
     while let Some(task) = tasks.join_next().await {
-        results.push(task.map_err(Failure::new)?.map_err(Failure::new)?);
+        results.push(task??);
     }
     Ok(results)
 }
@@ -129,7 +129,7 @@ where
             loop {
                 let number = next_request.fetch_add(1, Ordering::Relaxed);
                 if number >= workload.total {
-                    return;
+                    return Ok(());
                 }
                 let started_at = pacer.wait(number).await;
                 let (kind, result) = request(client.clone(), number).await;
@@ -142,13 +142,6 @@ where
             }
         });
     }
-    let finished = progress.until(async {
-        while let Some(task) = tasks.join_next().await {
-            task.map_err(Failure::new)?;
-        }
-        Ok(())
-    });
-    finished.await.map(|()| {
-        recorders.iter().map(|shards| stopwatch.stop(shards.collect(per_second_stats))).collect()
-    })
+    progress.until(join_all(tasks)).await?;
+    Ok(recorders.iter().map(|shards| stopwatch.stop(shards.collect(per_second_stats))).collect())
 }

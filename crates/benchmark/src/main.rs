@@ -65,5 +65,5 @@ fn run(action: command::Action, session: Session) -> Result<(), Failure> {
     } else {
         Builder::new_multi_thread().worker_threads(threads).enable_all().build()
     };
-    runtime.map_err(Failure::new)?.block_on(action(session))
+    runtime?.block_on(action(session))
 }

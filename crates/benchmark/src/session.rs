@@ -1,11 +1,9 @@
 //! The environment of a running command: its flags, its clients, and the output of its report.
 
 use std::cell::OnceCell;
-use std::fmt;
 use std::fs;
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use client::{Client, Config, Tls};
 use cobra::Input;
@@ -13,20 +11,7 @@ use cobra::Input;
 use crate::report::{Precision, Report};
 
 /// Why a command failed. It is printed to standard error, and the exit code is 1.
-#[derive(Debug)]
-pub(crate) struct Failure(String);
-
-impl Failure {
-    pub(crate) fn new(error: impl fmt::Display) -> Self {
-        Self(error.to_string())
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
+pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The number of requests, and their rate.
 #[derive(Clone, Copy, Debug)]
@@ -71,13 +56,13 @@ impl Session {
     pub(crate) fn number(&self, name: &str) -> Result<u64, Failure> {
         let number = self.input.int(name);
         u64::try_from(number)
-            .map_err(|_| Failure(format!("expected non-negative --{name}, got ({number})")))
+            .map_err(|_| Failure::from(format!("expected non-negative --{name}, got ({number})")))
     }
 
     /// The value of a flag that must be above zero.
     pub(crate) fn positive(&self, name: &str) -> Result<u64, Failure> {
         match self.number(name)? {
-            0 => Err(Failure(format!("expected positive --{name}, got (0)"))),
+            0 => Err(Failure::from(format!("expected positive --{name}, got (0)"))),
             number => Ok(number),
         }
     }
@@ -87,7 +72,7 @@ impl Session {
         const SIZE_MAX: u64 = 1 << 30;
         match self.number(name)? {
             size if size <= SIZE_MAX => Ok(size as usize),
-            size => Err(Failure(format!("--{name} of {size} bytes is too large"))),
+            size => Err(Failure::from(format!("--{name} of {size} bytes is too large"))),
         }
     }
 
@@ -100,7 +85,9 @@ impl Session {
         let (serializable, name) = match self.input.text("consistency").as_str() {
             "l" => (false, "linearizable"),
             "s" => (true, "serializable"),
-            other => return Err(Failure(format!("unknown --consistency {other:?}, want l or s"))),
+            other => {
+                return Err(Failure::from(format!("unknown --consistency {other:?}, want l or s")));
+            }
         };
         if !self.input.bool("json") {
             print(&format!("bench with {name} range\n"));
@@ -110,8 +97,7 @@ impl Session {
 
     fn config(&self, endpoints: Vec<String>) -> Result<Config, Failure> {
         let mut config = Config::new(endpoints);
-        let duration =
-            |name| Duration::from_nanos(u64::try_from(self.input.nanos(name)).unwrap_or(0));
+        let duration = |name| self.input.duration(name);
         if !duration("dial-timeout").is_zero() {
             config = config.dial_timeout(duration("dial-timeout"));
         }
@@ -119,7 +105,7 @@ impl Session {
             config = config.auto_sync_interval(duration("auto-sync-interval"));
         }
         if let Some(tls) = self.tls.get_or_init(|| self.tls()).clone() {
-            tls.check().map_err(|error| Failure(format!("bad tls config: {error}")))?;
+            tls.check().map_err(|error| format!("bad tls config: {error}"))?;
             config = config.tls(tls);
         }
         if let Some(Credentials { name, password }) = self.credentials()? {
@@ -157,7 +143,7 @@ impl Session {
                 None => {
                     let entered_password = stdio::prompt::ask("Password: ");
                     let entered_password = entered_password
-                        .map_err(|e| Failure(format!("bad user information: {user} {e}")))?;
+                        .map_err(|e| format!("bad user information: {user} {e}"))?;
                     (user, self.password.get_or_init(|| entered_password).clone())
                 }
             },
@@ -173,7 +159,7 @@ impl Session {
     pub(crate) async fn connections(&self, count: u64) -> Result<Vec<Client>, Failure> {
         let endpoints = self.input.list("endpoints");
         if endpoints.is_empty() {
-            return Err(Failure("no endpoint".to_owned()));
+            return Err(Failure::from("no endpoint"));
         }
         let leader_urls = if self.input.bool("target-leader") {
             Some(self.leader_urls(endpoints).await?)
@@ -185,7 +171,7 @@ impl Session {
             let round_robin = || vec![endpoints[index as usize % endpoints.len()].clone()];
             let config = self.config(leader_urls.clone().unwrap_or_else(round_robin))?;
             let client = Client::connect(config).await;
-            clients.push(client.map_err(|e| Failure(format!("dial error: {e}")))?);
+            clients.push(client.map_err(|e| format!("dial error: {e}"))?);
         }
         Ok(clients)
     }
@@ -193,17 +179,16 @@ impl Session {
     /// Returns the client URLs of the leader.
     async fn leader_urls(&self, endpoints: &[String]) -> Result<Vec<String>, Failure> {
         let client = Client::connect(self.config(endpoints.to_vec())?).await;
-        let client = client.map_err(|e| Failure(format!("dial error: {e}")))?;
+        let client = client.map_err(|e| format!("dial error: {e}"))?;
         let members = client.member_list().await;
-        let members =
-            members.map_err(|e| Failure(format!("failed to get a member list: {e}")))?.members;
+        let members = members.map_err(|e| format!("failed to get a member list: {e}"))?.members;
         for endpoint in endpoints {
             let Ok(status) = client.status(endpoint).await else { continue };
             if let Some(leader) = members.iter().find(|member| member.id == status.leader) {
                 return Ok(leader.client_urls.clone());
             }
         }
-        Err(Failure("failed to find a leader endpoint".to_owned()))
+        Err(Failure::from("failed to find a leader endpoint"))
     }
 
     /// Makes `--clients` clients that share `--conns` connections.

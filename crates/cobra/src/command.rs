@@ -275,6 +275,20 @@ impl<A: Copy> Node<A> {
 }
 
 impl<A: Copy> Program<A> {
+    /// A program without groups, and with plain help texts.
+    #[must_use]
+    pub const fn new(root: Command<A>) -> Self {
+        Self {
+            root,
+            groups: &[],
+            help_group: "",
+            help_long: "",
+            footer: "",
+            hides_help: false,
+            hides_descriptions: false,
+        }
+    }
+
     /// Parses words as the flags and arguments of one command, for programs that read commands from
     /// their input.
     ///

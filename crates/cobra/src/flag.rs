@@ -1,6 +1,7 @@
 //! Flags, their values, and a parser with pflag's rules.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::go;
 
@@ -492,6 +493,12 @@ impl Input {
             panic!("--{name} is not a floating-point number")
         };
         value
+    }
+
+    /// The value of a duration; zero if it is negative.
+    #[must_use]
+    pub fn duration(&self, name: &str) -> Duration {
+        Duration::from_nanos(self.nanos(name).try_into().unwrap_or(0))
     }
 
     /// The value of a duration in nanoseconds.

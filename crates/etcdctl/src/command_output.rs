@@ -13,17 +13,6 @@ pub(crate) struct Health {
     pub(crate) error: String,
 }
 
-/// A response of a watch, in the form of etcd's client library.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct WatchOutput {
-    pub(crate) header: pb::ResponseHeader,
-    pub(crate) events: Vec<api::mvccpb::Event>,
-    pub(crate) compact_revision: i64,
-    pub(crate) canceled: bool,
-    pub(crate) created: bool,
-    pub(crate) cancel_reason: String,
-}
-
 /// Everything that can be printed in the five formats.
 #[derive(Debug)]
 pub(crate) enum CommandOutput<'a> {
@@ -31,7 +20,7 @@ pub(crate) enum CommandOutput<'a> {
     Get(&'a pb::RangeResponse),
     Delete(&'a pb::DeleteRangeResponse),
     Txn(&'a pb::TxnResponse),
-    Watch(&'a WatchOutput),
+    Watch(&'a pb::WatchResponse),
     Grant(&'a pb::LeaseGrantResponse),
     Revoke(i64, &'a pb::LeaseRevokeResponse),
     KeepAlive(&'a pb::LeaseKeepAliveResponse),

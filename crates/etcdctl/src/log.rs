@@ -3,11 +3,14 @@
 use std::io::{self, IsTerminal};
 
 use client::{Code, ConnectError, ConnectErrorKind, Error};
+use dial::proxy::Proxies;
 use gotext::json::{self, Style};
 use gotext::zap::{Field, Line};
 use gotext::{log_time, quote};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use stdio::events;
+use tracing::Metadata;
 
 use crate::exit::to_etcd_error;
 use crate::{output, printable};
@@ -57,6 +60,24 @@ pub(crate) fn write(record: Record<'_>) {
     let line = record.0.to_json();
     let line = if io::stderr().is_terminal() { printable::escape_json(&line) } else { line };
     output::stderr(&(line + "\n"));
+}
+
+/// Begins to log the warnings about forward proxies, if there is one. etcdctl shows no other events
+/// of its libraries.
+pub(crate) fn enable_proxy_warnings() {
+    if Proxies::system().is_empty() {
+        return;
+    }
+    let is_enabled = |event: &Metadata<'_>| event.target().starts_with("dial::proxy");
+    let subscriber = events::subscriber(is_enabled, |_, line| {
+        let mut record = record("warn", CLIENT_LOGGER, "dial/proxy.rs", &line.message);
+        for (name, value) in &line.fields {
+            record = record.with(Field::raw(name, json::to_string(value, Style::Plain)));
+        }
+        write(record);
+    });
+    // Nothing else sets a subscriber.
+    let _ = tracing::subscriber::set_global_default(subscriber);
 }
 
 /// `ETCD_CLIENT_DEBUG` sets the level of clientv3's log, so scripts can silence its warnings.

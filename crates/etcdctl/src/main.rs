@@ -28,7 +28,6 @@ mod password;
 mod printable;
 mod printer;
 mod progress;
-mod proxy_warning;
 mod server_binary;
 mod session;
 mod spool;
@@ -69,7 +68,7 @@ fn main() -> ExitCode {
         }
         Outcome::Run(action, input) => {
             platform::keep_heap_trimmed();
-            proxy_warning::enable();
+            log::enable_proxy_warnings();
             let mut session = Session::new(input, argv.clone());
             match action(&mut session) {
                 Ok(()) => ExitCode::SUCCESS,

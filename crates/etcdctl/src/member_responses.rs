@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use crate::command::endpoint::endpoints_without_tls_downgrade;
 use crate::debug_endpoint::{self, DebugEndpoint};
-use crate::exit::{BAD_ARGUMENTS, BAD_FEATURE, ERROR, Exit};
+use crate::exit::{BAD_ARGUMENTS, ERROR, Exit};
 use crate::output;
 use crate::printable::{escape, escape_json, shorten};
 use crate::printer::Format;
@@ -49,10 +49,7 @@ pub(crate) fn query_each<T: DeserializeOwned>(
     json_body: Option<&str>,
 ) -> Result<Responses<T>, Exit> {
     session.configure(&[])?;
-    if matches!(session.printer.format, Format::Fields | Format::Protobuf) {
-        let message = "only simple, table and json are supported as output formats";
-        return Err(Exit::new(BAD_FEATURE, message));
-    }
+    session.own_format()?;
     let mut responses = Vec::new();
     let mut result = Ok(());
     for endpoint in endpoints_without_tls_downgrade(session).map_err(Exit::printable)? {

@@ -60,20 +60,14 @@ impl Printer {
     /// # Errors
     /// If the format does not support this response.
     pub(crate) fn print(&self, output: &CommandOutput<'_>) -> Result<Vec<u8>, Exit> {
-        let unsupported = |format: &str| {
-            Exit::new(BAD_FEATURE, format!("{format} not supported as output format"))
-        };
-        match self.format {
+        let bytes = match self.format {
             Format::Simple => Ok(simple::print(*self, output)),
             Format::Fields => fields::print(self.hex, output).ok_or_else(|| unsupported("fields")),
             Format::Json => Ok(json::print(self.hex, output)),
-            Format::Protobuf => match protobuf::print(output) {
-                Ok(bytes) => Ok(bytes),
-                Err(protobuf::Unsupported::Format) => Err(unsupported("protobuf")),
-                Err(protobuf::Unsupported::Message(reason)) => Err(Exit::new(BAD_FEATURE, reason)),
-            },
+            Format::Protobuf => protobuf::print(output),
             Format::Table => table::print(output).ok_or_else(|| unsupported("table")),
-        }
+        };
+        bytes.map_err(|reason| Exit::new(BAD_FEATURE, reason))
     }
 
     /// Formats one key of a range, for output between the parts of [`Self::around_keys`].
@@ -111,4 +105,8 @@ impl Printer {
             _ => [print(summary)?, Vec::new()],
         })
     }
+}
+
+fn unsupported(format: &str) -> String {
+    format!("{format} not supported as output format")
 }

@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::access::{Credentials, SecurityConfig, Target};
 use crate::command_output::CommandOutput;
-use crate::exit::{BAD_CONNECTION, ERROR, Exit, to_etcd_error};
+use crate::exit::{BAD_CONNECTION, BAD_FEATURE, ERROR, Exit, to_etcd_error};
 use crate::log::{CLIENT_LOGGER, Peer};
 use crate::printer::{Format, Printer};
 use crate::{discovery, log, output};
@@ -198,12 +198,12 @@ impl Session {
 
     /// The value of `--command-timeout`.
     pub(crate) fn timeout(&self) -> Duration {
-        self.duration("command-timeout")
+        self.input.duration("command-timeout")
     }
 
     /// The value of `--dial-timeout`.
     pub(crate) fn dial_timeout(&self) -> Duration {
-        self.duration("dial-timeout")
+        self.input.duration("dial-timeout")
     }
 
     /// The size above which no request is sent. It is known before [`Self::configure`], which may
@@ -215,10 +215,6 @@ impl Session {
             let _ = input.set_from_environment(FLAG, value.as_encoded_bytes());
         }
         byte_limit(&input, FLAG).unwrap_or(client::SEND_BYTES_MAX)
-    }
-
-    fn duration(&self, name: &str) -> Duration {
-        Duration::from_nanos(u64::try_from(self.input.nanos(name)).unwrap_or_default())
     }
 
     /// Connects to one endpoint. RPCs time out after `--command-timeout`.
@@ -302,8 +298,9 @@ impl Session {
             Config::new(endpoints.iter().map(String::as_str)).dial_timeout(self.dial_timeout());
         // Servers reject more frequent pings, and Go's library does not send them more often
         // either.
-        let keep_alive_interval = self.duration("keepalive-time").max(Duration::from_secs(10));
-        config = config.keep_alive(keep_alive_interval, self.duration("keepalive-timeout"));
+        let keep_alive_interval =
+            self.input.duration("keepalive-time").max(Duration::from_secs(10));
+        config = config.keep_alive(keep_alive_interval, self.input.duration("keepalive-timeout"));
         let max_send_bytes = byte_limit(&self.input, "max-request-bytes");
         let max_receive_bytes = byte_limit(&self.input, "max-recv-bytes");
         if let Some(max_receive_bytes) = max_receive_bytes {
@@ -381,6 +378,15 @@ impl Session {
         header: Option<ResponseHeader>,
     ) -> Result<(), Exit> {
         self.print(&CommandOutput::Done(line.as_ref(), header))
+    }
+
+    /// The selected format, for the commands that upstream etcdctl lacks. They have only three.
+    pub(crate) fn own_format(&self) -> Result<Format, Exit> {
+        if matches!(self.printer.format, Format::Fields | Format::Protobuf) {
+            let message = "only simple, table and json are supported as output formats";
+            return Err(Exit::new(BAD_FEATURE, message));
+        }
+        Ok(self.printer.format)
     }
 
     /// Whether the simple format is selected.

@@ -40,7 +40,7 @@ impl LockTimeout {
     pub(crate) fn of(input: &Input) -> Self {
         match input.nanos("timeout") {
             0 => Self(None),
-            nanos => Self(Some(Duration::from_nanos(nanos.try_into().unwrap_or(0)))),
+            _ => Self(Some(input.duration("timeout"))),
         }
     }
 

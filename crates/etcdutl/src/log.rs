@@ -1,16 +1,13 @@
 //! Log lines on standard error, in the console format of Go's zap.
 
-mod backup_events;
-
 use std::panic::Location;
 
 use gotext::zap::{Field, Line, Spacing};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value;
-use stdio::output;
-
-pub(crate) use backup_events::BackupEvents;
+use stdio::{events, output};
+use tracing::{Metadata, Subscriber};
 
 /// The names and values after a message.
 pub(crate) type Fields<'a> = &'a [(&'a str, Value)];
@@ -23,6 +20,18 @@ pub(crate) fn info(message: &str, fields: Fields<'_>) {
 #[track_caller]
 pub(crate) fn warn(message: &str, fields: Fields<'_>) {
     write("warn", message, fields);
+}
+
+/// Writes the events of the crate `backup`, and the warnings about proxies, to the log.
+pub(crate) fn backup_events() -> impl Subscriber + Send + Sync {
+    let is_enabled = |event: &Metadata<'_>| {
+        event.target().starts_with("backup::") || event.target().starts_with("dial::proxy")
+    };
+    events::subscriber(is_enabled, |event, line| {
+        let level = event.level().as_str().to_lowercase();
+        let file = event.file().unwrap_or_default();
+        write_from(&level, file, event.line().unwrap_or_default(), &line.message, &line.fields);
+    })
 }
 
 #[track_caller]

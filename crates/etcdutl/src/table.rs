@@ -9,14 +9,11 @@ use crate::command::{self, Action, defrag, inspect, migrate, restore};
 use crate::failure::Result;
 
 pub(crate) const PROGRAM: Program<Action> = Program {
-    root: Command::parent("etcdutl", "An administrative command line tool for etcd3.", COMMANDS)
-        .persistent(GLOBAL),
-    groups: &[],
-    help_group: "",
-    help_long: "",
-    footer: "",
-    hides_help: false,
     hides_descriptions: true,
+    ..Program::new(
+        Command::parent("etcdutl", "An administrative command line tool for etcd3.", COMMANDS)
+            .persistent(GLOBAL),
+    )
 };
 
 const fn leaf(

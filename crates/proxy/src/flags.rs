@@ -19,7 +19,7 @@ pub(crate) fn interpret(arguments: &[String]) -> Outcome<Mode> {
 
 /// The value of a duration; `None` unless it is positive.
 pub(crate) fn duration(input: &Input, name: &str) -> Option<Duration> {
-    u64::try_from(input.nanos(name)).ok().filter(|nanos| *nanos > 0).map(Duration::from_nanos)
+    Some(input.duration(name)).filter(|duration| !duration.is_zero())
 }
 
 /// The value of a string; `None` if it is empty.
@@ -28,15 +28,7 @@ pub(crate) fn text(input: &Input, name: &str) -> Option<String> {
     if text.is_empty() { None } else { Some(text) }
 }
 
-const PROGRAM: Program<Mode> = Program {
-    root: Command::parent("etcd", "etcd server", COMMANDS),
-    groups: &[],
-    help_group: "",
-    help_long: "",
-    footer: "",
-    hides_help: false,
-    hides_descriptions: false,
-};
+const PROGRAM: Program<Mode> = Program::new(Command::parent("etcd", "etcd server", COMMANDS));
 
 const COMMANDS: &[Command<Mode>] = &[
     Command::parent(

@@ -3,6 +3,7 @@
 use super::string::{self, StringError};
 use super::{Error, MESSAGE_DEPTH_MAX, VALUE_DEPTH_MAX, base64, number};
 use crate::schema::{Field, Kind, Message};
+use crate::wire::append_varint;
 
 /// Converts `text`, which is one complete JSON value, to an encoded message.
 ///
@@ -347,7 +348,7 @@ impl Decoder<'_> {
     }
 
     fn write_varint(&mut self, value: u64) {
-        push_varint(&mut self.out, value);
+        append_varint(&mut self.out, value);
     }
 
     /// Reserves a length prefix.
@@ -360,7 +361,7 @@ impl Decoder<'_> {
     fn end_length_prefix(&mut self, OpenLength { prefix, prefix_bytes }: OpenLength) {
         let Some(prefix) = self.prefixes.get_mut(prefix) else { return };
         prefix.len = self.out.len() - prefix.offset + (self.prefix_bytes - prefix_bytes);
-        self.prefix_bytes += varint_len(prefix.len);
+        self.prefix_bytes += prost::length_delimiter_len(prefix.len);
     }
 
     fn assemble(self) -> Vec<u8> {
@@ -368,7 +369,7 @@ impl Decoder<'_> {
         let mut from = 0;
         for LengthPrefix { offset, len } in self.prefixes {
             message.extend_from_slice(self.out.get(from..offset).unwrap_or_default());
-            push_varint(&mut message, len as u64);
+            append_varint(&mut message, len as u64);
             from = offset;
         }
         message.extend_from_slice(self.out.get(from..).unwrap_or_default());
@@ -390,17 +391,3 @@ const WIRE_VARINT: u64 = 0;
 const WIRE_LEN: u64 = 2;
 
 const UNEXPECTED_END: &str = "proto: unexpected EOF";
-
-fn push_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-fn varint_len(value: usize) -> usize {
-    let mut len = Vec::new();
-    push_varint(&mut len, value as u64);
-    len.len()
-}

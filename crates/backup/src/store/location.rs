@@ -17,7 +17,7 @@ use super::bucket::{Bucket, Connector};
 use super::directory::Directory;
 use super::list::Lister;
 use crate::name::OWNER;
-use crate::{ TimelineId, host_lookup};
+use crate::{TimelineId, host_lookup};
 
 /// How many times a request to S3 is retried before the caller sees the error.
 const RETRIES: usize = 3;

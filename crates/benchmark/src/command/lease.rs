@@ -14,7 +14,7 @@ pub(crate) async fn keepalive(session: &Session) -> Result<(), Failure> {
     let clients = session.clients().await?;
     let mut leases = Vec::new();
     for client in &clients {
-        leases.push(client.lease_grant(TTL_S).await.map_err(Failure::new)?.id);
+        leases.push(client.lease_grant(TTL_S).await?.id);
     }
     let leases = Arc::new(leases);
     let report =

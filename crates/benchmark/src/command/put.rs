@@ -44,23 +44,23 @@ fn compact_periodically(
     session: &Session,
     client: Option<&Client>,
 ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
-    let interval = u64::try_from(session.input.nanos("compact-interval")).unwrap_or(0);
+    let interval = session.input.duration("compact-interval");
     let delta = session.number("compact-index-delta")?;
     let client = client.map(|client| client.with_timeout(COMPACT_TIMEOUT));
     Ok(async move {
         let client = match client {
-            Some(client) if interval > 0 => client,
+            Some(client) if !interval.is_zero() => client,
             _ => return std::future::pending().await,
         };
         loop {
-            sleep(Duration::from_nanos(interval)).await;
-            let response = client.get("foo").await.map_err(Failure::new)?;
+            sleep(interval).await;
+            let response = client.get("foo").await?;
             let revision = response.header.map_or(0, |header| header.revision);
             let revision = revision.saturating_sub_unsigned(delta).max(0);
             match client.compact(revision, false).await {
                 // The server also returns an error if there is nothing new to compact.
                 Ok(_) | Err(client::Error::Etcd(_)) => {}
-                Err(error) => return Err(Failure::new(error)),
+                Err(error) => return Err(Failure::from(error)),
             }
         }
     })
@@ -72,14 +72,12 @@ async fn hash_kv(session: &Session, client: Option<&Client>) -> Result<(), Failu
     let Some(client) = client else { return Ok(()) };
     let started_at = Instant::now();
     let hash = client.hash_kv(endpoint, 0).await;
-    let hash = hash.map_err(|e| {
-        Failure::new(format!("Failed to get the hashkv of endpoint {endpoint} ({e})"))
-    })?;
+    let hash =
+        hash.map_err(|e| format!("Failed to get the hashkv of endpoint {endpoint} ({e})"))?;
     let elapsed = started_at.elapsed();
     let status = client.status(endpoint).await;
-    let status = status.map_err(|e| {
-        Failure::new(format!("Failed to get the status of endpoint {endpoint} ({e})"))
-    })?;
+    let status =
+        status.map_err(|e| format!("Failed to get the status of endpoint {endpoint} ({e})"))?;
     let mut text = "HashKV Summary:\n".to_owned();
     let _ = writeln!(text, "\tHashKV: {}", hash.hash);
     let _ = writeln!(text, "\tEndpoint: {endpoint}");
@@ -96,7 +94,7 @@ pub(crate) async fn txn_put(session: &Session) -> Result<(), Failure> {
     let value = keys::random(value);
     let ops_per_txn = session.number("txn-ops")?;
     if ops_per_txn > key_space {
-        return Err(Failure::new(format!(
+        return Err(Failure::from(format!(
             "expected --txn-ops no larger than --key-space-size, got txn-ops({ops_per_txn}) key-space-size({key_space})"
         )));
     }

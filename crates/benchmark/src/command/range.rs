@@ -73,7 +73,7 @@ pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
         [key, range_end] => (key.clone(), range_end.clone()),
         args => {
             let count = args.len();
-            return Err(Failure::new(format!(
+            return Err(Failure::from(format!(
                 "expected at most a key and a range end, got {count}"
             )));
         }
@@ -90,7 +90,7 @@ pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
         is_paginated: session.input.bool("paginate"),
     };
     if options.is_paginated && options.limit <= 0 {
-        return Err(Failure::new("--paginate requires --limit"));
+        return Err(Failure::from("--paginate requires --limit"));
     }
     let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;

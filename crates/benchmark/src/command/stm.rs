@@ -83,13 +83,13 @@ pub(crate) async fn stm(session: &session::Session) -> Result<(), Failure> {
     let key_space = session.positive("keys")?;
     let keys_per_txn = session.number("keys-per-txn")?;
     if keys_per_txn > key_space {
-        return Err(Failure::new(format!(
+        return Err(Failure::from(format!(
             "expected --keys-per-txn between 0 and {key_space}, got ({keys_per_txn})"
         )));
     }
     let write_percent = session.number("txn-wr-percent")?;
     if write_percent > 100 {
-        return Err(Failure::new(format!(
+        return Err(Failure::from(format!(
             "expected [0, 100] --txn-wr-percent, got ({write_percent})"
         )));
     }
@@ -98,20 +98,20 @@ pub(crate) async fn stm(session: &session::Session) -> Result<(), Failure> {
         "r" => Isolation::RepeatableReads,
         "s" => Isolation::Serializable,
         "ss" => Isolation::SerializableSnapshot,
-        other => return Err(Failure::new(format!("unknown --isolation {other:?}"))),
+        other => return Err(Failure::from(format!("unknown --isolation {other:?}"))),
     };
     let lock_kind = match session.input.text("stm-locker").as_str() {
         "stm" => None,
         "lock-client" => Some(LockKind::Client),
         "lock-rpc" => Some(LockKind::Rpc),
-        other => return Err(Failure::new(format!("unexpected stm locker {other:?}"))),
+        other => return Err(Failure::from(format!("unexpected stm locker {other:?}"))),
     };
     let value_size = session.size("val-size")?;
     let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
     let writes = keys_per_txn * write_percent / 100;
     let locks = match lock_kind {
-        Some(kind) => Some(Locks::new(&clients, kind).await.map_err(Failure::new)?),
+        Some(kind) => Some(Locks::new(&clients, kind).await?),
         None => None,
     };
     let report = run_load(&clients, workload, session.per_second_stats(), move |client, _| {

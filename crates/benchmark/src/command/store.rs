@@ -25,11 +25,11 @@ impl Bench {
     /// Opens the store on a file in the working directory. The file is unlinked at once, so that it
     /// disappears with the process.
     fn open(options: Options) -> Result<Self, Failure> {
-        let path = std::env::current_dir().map(|cwd| cwd.join(FILE)).map_err(Failure::new)?;
-        let opened = Backend::open(OsDisk, &path, options).map_err(Failure::new)?;
+        let path = std::env::current_dir().map(|cwd| cwd.join(FILE))?;
+        let opened = Backend::open(OsDisk, &path, options)?;
         let (mut backend, committer) = opened;
         remove(&path)?;
-        let (store, _) = Store::restore(&mut backend).map_err(Failure::new)?;
+        let (store, _) = Store::restore(&mut backend)?;
         Ok(Self { store, backend, committer, started_at: Instant::now() })
     }
 
@@ -37,14 +37,14 @@ impl Bench {
     fn put(&mut self, pairs: &[(Vec<u8>, Vec<u8>)]) -> Result<(), Failure> {
         let mut txn = self.store.begin(&mut self.backend, false);
         for (key, value) in pairs {
-            txn.put(key, value, 0, false).map_err(Failure::new)?;
+            txn.put(key, value, 0, false)?;
         }
         // The result is for watchers, and this benchmark has no watchers.
         drop(txn.finish());
         if self.backend.wants_commit(self.started_at.elapsed())
             && let Some(batch) = self.backend.freeze()
         {
-            let committed = self.committer.commit(batch).map_err(Failure::new)?;
+            let committed = self.committer.commit(batch)?;
             self.backend.handle_committed(committed);
         }
         Ok(())
@@ -52,14 +52,14 @@ impl Bench {
 }
 
 fn remove(path: &PathBuf) -> Result<(), Failure> {
-    fs::remove_file(path).map_err(|e| Failure::new(format!("{}: {e}", path.display())))
+    fs::remove_file(path).map_err(|e| Failure::from(format!("{}: {e}", path.display())))
 }
 
 #[expect(clippy::unused_async, reason = "all commands have the same async signature")]
 pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
     for name in ["cpuprofile", "memprofile"] {
         if !session.input.bytes(name).is_empty() {
-            return Err(Failure::new(format!("--{name}: use perf or heaptrack on this program")));
+            return Err(Failure::from(format!("--{name}: use perf or heaptrack on this program")));
         }
     }
     let options = Options {

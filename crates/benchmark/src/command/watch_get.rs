@@ -17,7 +17,7 @@ pub(crate) async fn watch_get(session: &Session) -> Result<(), Failure> {
     let event_count = session.number("events")?;
     let mut first_revision = 0;
     for number in 0..event_count {
-        let put_response = clients[0].put(KEY, number.to_string()).await.map_err(Failure::new)?;
+        let put_response = clients[0].put(KEY, number.to_string()).await?;
         if number == 0 {
             first_revision = put_response.header.map_or(0, |header| header.revision);
         }

@@ -25,7 +25,7 @@ pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
         for _ in 0..per_stream {
             let watch = client.watch(key.clone());
             let watch = if session.input.bool("prevkv") { watch.prev_kv() } else { watch };
-            watchers.push(watch.await.map_err(Failure::new)?);
+            watchers.push(watch.await?);
         }
     }
     let put_client = session.connections(1).await?.remove(0);
@@ -54,9 +54,10 @@ pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
         for number in 0..total {
             pacer.wait(number).await;
             let started_at = Instant::now();
-            put_client.put(key.clone(), value.clone()).await.map_err(|e| {
-                Failure::new(format!("Failed to Put for watch latency benchmark: {e}"))
-            })?;
+            put_client
+                .put(key.clone(), value.clone())
+                .await
+                .map_err(|e| format!("Failed to Put for watch latency benchmark: {e}"))?;
             put_latencies.add(started_at.elapsed());
             put_at.push(Instant::now());
         }

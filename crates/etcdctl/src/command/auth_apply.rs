@@ -6,11 +6,11 @@ mod file;
 
 use std::path::Path;
 
-use client::auth::KeyRange;
+use client::auth::{KeyRange, Permission};
 use client::{Client, EtcdError};
 use cobra::Command;
 
-use self::file::{DesiredState, Permission, ROOT, User};
+use self::file::{DesiredState, ROOT, User, has_same_range};
 use crate::exit::{ERROR, Exit, INVALID_INPUT};
 use crate::session::{Action, Session};
 use crate::{output, printable};
@@ -101,15 +101,14 @@ async fn set_permissions(
     desired: &[Permission],
 ) -> client::Result<()> {
     let current = client.role_get(role).await?.perm;
-    let current: Vec<Permission> = current.into_iter().map(Permission::from).collect();
-    let range = |perm: &Permission| KeyRange::range(perm.key.clone(), perm.end.clone());
+    let range = |perm: &Permission| KeyRange::range(perm.key.clone(), perm.range_end.clone());
     // A grant replaces the permission on the same key range. Grants precede revocations, so that
     // clients never temporarily lose a permission that is kept.
     let to_grant: Vec<_> = desired.iter().filter(|perm| !current.contains(perm)).collect();
     for permission in &to_grant {
-        client.role_grant_permission(role, range(permission), permission.access).await?;
+        client.role_grant_permission(role, range(permission), permission.perm_type()).await?;
     }
-    let is_desired = |old: &Permission| desired.iter().any(|perm| perm.has_same_range(old));
+    let is_desired = |old: &Permission| desired.iter().any(|perm| has_same_range(perm, old));
     let to_revoke: Vec<_> = current.iter().filter(|perm| !is_desired(perm)).collect();
     for permission in &to_revoke {
         client.role_revoke_permission(role, range(permission)).await?;

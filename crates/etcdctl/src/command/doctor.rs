@@ -98,8 +98,7 @@ fn options(session: &Session) -> Result<Options, Exit> {
             Exit::arguments(format!("--skip: there is no check {name:?}; the checks are {names}"))
         })
     };
-    let nanos = u64::try_from(session.input.nanos("observe")).unwrap_or_default();
-    let observation = Duration::from_nanos(nanos);
+    let observation = session.input.duration("observe");
     if observation < OBSERVATION_MIN {
         return Err(Exit::arguments("--observe must be at least 1s"));
     }

@@ -141,10 +141,7 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
         check_range_end(prefix, from_key)?;
         get = get.range(end.clone());
     }
-    get = get.limit(input.int("limit"));
-    if input.int("rev") > 0 {
-        get = get.revision(input.int("rev"));
-    }
+    get = get.limit(input.int("limit")).revision(input.int("rev").max(0));
     let sort_order = sort_order(&input.text("order"))?;
     get = get.sort(sort_target(&input.text("sort-by"))?, sort_order);
     if prefix {
@@ -171,25 +168,14 @@ fn with_revision_filters<C>(input: &Input, mut get: Get<C>) -> Result<Get<C>, Ex
             let message = format!("{low}(={min}) > {high}(={max})");
             return Err(Exit::new(BAD_FEATURE, message));
         }
-        Ok((min, max))
+        Ok((min.max(0), max.max(0)))
     };
     let names = ["getMinCreateRev", "getMaxCreateRev"];
     let (min, max) = revision_bounds("min-create-rev", "max-create-rev", names)?;
-    if min > 0 {
-        get = get.min_create_revision(min);
-    }
-    if max > 0 {
-        get = get.max_create_revision(max);
-    }
+    get = get.min_create_revision(min).max_create_revision(max);
     let (min, max) =
         revision_bounds("min-mod-rev", "max-mod-rev", ["getMinModRev", "getMaxModRev"])?;
-    if min > 0 {
-        get = get.min_mod_revision(min);
-    }
-    if max > 0 {
-        get = get.max_mod_revision(max);
-    }
-    Ok(get)
+    Ok(get.min_mod_revision(min).max_mod_revision(max))
 }
 
 fn sort_order(text: &str) -> Result<SortOrder, Exit> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use cobra::{Command, Flag, Kind};
 
 use super::doctor::ALLOW_UNSAFE_RELEASE;
-use crate::exit::{BAD_FEATURE, Exit};
+use crate::exit::Exit;
 use crate::printer::Format;
 use crate::session::{Action, Session};
 
@@ -38,14 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Reads the global flags. Returns whether the result is printed as JSON.
 fn configure(session: &mut Session) -> Result<bool, Exit> {
     session.configure(&[])?;
-    match session.printer.format {
-        Format::Json => Ok(true),
-        Format::Simple | Format::Table => Ok(false),
-        Format::Fields | Format::Protobuf => Err(Exit::new(
-            BAD_FEATURE,
-            "only simple, table and json are supported as output formats",
-        )),
-    }
+    Ok(session.own_format()? == Format::Json)
 }
 
 /// The value of a flag with a duration.

@@ -61,7 +61,7 @@ impl Failure {
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let target_size = read_target_size(session)?;
-    let max_wait = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
+    let max_wait = session.input.duration("wait");
     session.configure(&[])?;
     if plan::none_removed(session.input.list("pods"), target_size) {
         output::line(&format!("No pod has an ordinal of {target_size} or more"));

@@ -84,10 +84,8 @@ struct StepTracker {
 
 impl StepTracker {
     fn new(session: &Session) -> Self {
-        let step_timeout =
-            Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
         Self {
-            step_timeout,
+            step_timeout: session.input.duration("wait"),
             last_step_at: Instant::now(),
             wait_throttle: Throttle::new(REMINDER_INTERVAL),
             may_have_changed_cluster: false,

@@ -15,7 +15,6 @@ use std::time::Duration;
 use client::Client;
 use cobra::{Flag, Kind};
 use jiff::tz::TimeZone;
-use tokio::task::JoinSet;
 
 use self::busy::Report;
 use self::layout::Canvas;
@@ -24,7 +23,7 @@ use self::sampler::Sampler;
 use self::selection::{Screen, Selection, Sort};
 use super::concurrency::Stop;
 use super::endpoint;
-use crate::exit::{BAD_CONNECTION, BAD_FEATURE, ERROR, Exit};
+use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::printer::Format;
 use crate::session::Session;
 use crate::terminal::{self, Colorizer, FullScreen, Resizes};
@@ -58,38 +57,19 @@ impl Member {
     }
 }
 
-/// Queries all members concurrently, and returns the responses in the order of the members.
-async fn query_all<F>(members: &[Member], query: impl Fn(Member) -> F) -> Vec<F::Output>
-where
-    F: Future<Output: Send + 'static> + Send + 'static,
-{
-    let mut tasks = JoinSet::new();
-    for (number, member) in members.iter().enumerate() {
-        let response = query(member.clone());
-        tasks.spawn(async move { (number, response.await) });
-    }
-    let mut responses = tasks.join_all().await;
-    responses.sort_unstable_by_key(|(number, _)| *number);
-    responses.into_iter().map(|(_, response)| response).collect()
-}
-
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "top command accepts no arguments")?;
-    let interval = u64::try_from(session.input.nanos("interval")).unwrap_or_default();
-    if interval == 0 {
+    let interval = session.input.duration("interval");
+    if interval.is_zero() {
         return Err(Exit::arguments("--interval must be greater than 0"));
     }
     let selection = Selection::read(&session.input)?;
     session.configure(&[])?;
-    let format = session.printer.format;
-    if matches!(format, Format::Fields | Format::Protobuf) {
-        let message = "only simple, table and json are supported as output formats";
-        return Err(Exit::new(BAD_FEATURE, message));
-    }
+    let format = session.own_format()?;
     let endpoints = endpoints(session).map_err(Exit::printable)?;
     let members =
         endpoints.into_iter().map(|endpoint| Member::connect(session, endpoint)).collect();
-    let top = Top { members, interval: Duration::from_nanos(interval), zone: TimeZone::system() };
+    let top = Top { members, interval, zone: TimeZone::system() };
     let once = session.input.bool("once");
     let is_json = format == Format::Json;
     session.wait(async {

@@ -21,38 +21,30 @@ enum Kind {
 }
 
 /// Each line with an operation is parsed like a command line.
-const LINE: Program<Kind> = Program {
-    root: Command::parent(
-        "",
-        "",
-        &[
-            Command::new(
-                "put [options] <key> <value> (<value> can also be given from stdin)",
-                "Puts the given key into the store",
-                Kind::Put,
-            )
-            .flags(kv::PUT),
-            Command::new(
-                "get [options] <key> [range_end]",
-                "Gets the key or a range of keys",
-                Kind::Get,
-            )
-            .flags(kv::GET),
-            Command::new(
-                "del [options] <key> [range_end]",
-                "Removes the specified key or range of keys [key, range_end)",
-                Kind::Delete,
-            )
-            .flags(kv::DELETE),
-        ],
-    ),
-    groups: &[],
-    help_group: "",
-    help_long: "",
-    footer: "",
-    hides_help: false,
-    hides_descriptions: false,
-};
+const LINE: Program<Kind> = Program::new(Command::parent(
+    "",
+    "",
+    &[
+        Command::new(
+            "put [options] <key> <value> (<value> can also be given from stdin)",
+            "Puts the given key into the store",
+            Kind::Put,
+        )
+        .flags(kv::PUT),
+        Command::new(
+            "get [options] <key> [range_end]",
+            "Gets the key or a range of keys",
+            Kind::Get,
+        )
+        .flags(kv::GET),
+        Command::new(
+            "del [options] <key> [range_end]",
+            "Removes the specified key or range of keys [key, range_end)",
+            Kind::Delete,
+        )
+        .flags(kv::DELETE),
+    ],
+));
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "txn command does not accept argument")?;

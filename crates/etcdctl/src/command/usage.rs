@@ -7,7 +7,7 @@ use cobra::{Command, Flag, Kind};
 use gotext::size;
 use serde_json::json;
 
-use crate::exit::{BAD_FEATURE, ERROR, Exit};
+use crate::exit::{ERROR, Exit};
 use crate::output;
 use crate::printable::{escape, escape_json};
 use crate::printer::Format;
@@ -49,11 +49,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         return Err(Exit::arguments("--sort must be bytes, keys or writes"));
     }
     let client = session.client()?;
-    let format = session.printer.format;
-    if matches!(format, Format::Fields | Format::Protobuf) {
-        let description = "only simple, table and json are supported as output formats";
-        return Err(Exit::new(BAD_FEATURE, description));
-    }
+    let format = session.own_format()?;
 
     let bar = Progress::new("reading keys", Unit::Count);
     let progress = |done, total| bar.set(done, total);

@@ -3,13 +3,14 @@
 
 use std::env;
 
+use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use client::{Client, Error, EtcdError, Watch, Watcher};
 use cobra::{Flag, Input, Kind};
 use stdio::words::os_str;
 use tokio::sync::mpsc;
 
 use super::child::{self, Failure};
-use crate::command_output::{CommandOutput, WatchOutput};
+use crate::command_output::CommandOutput;
 use crate::exit::{ERROR, Exit, INTERRUPTED, INVALID_INPUT};
 use crate::printer::Printer;
 use crate::session::Session;
@@ -105,16 +106,16 @@ async fn print_events(watch: Watch, printer: Printer, exec: &[Vec<u8>]) -> Resul
         if response.is_progress_notify() {
             output::line(&format!("progress notify: {}", response.header.revision));
         }
-        let watch_output = WatchOutput {
-            header: response.header,
+        let watch_output = WatchResponse {
+            header: Some(response.header),
             events: response.events,
             created: response.created,
-            ..WatchOutput::default()
+            ..WatchResponse::default()
         };
         output::stdout(&printer.print(&CommandOutput::Watch(&watch_output))?);
         if !exec.is_empty() {
             for event in &watch_output.events {
-                execute(exec, watch_output.header.revision, event)?;
+                execute(exec, response.header.revision, event)?;
             }
         }
     }
@@ -130,7 +131,11 @@ const AUTH_ERRORS: [EtcdError; 4] = [
 
 /// Prints why the watch has ended.
 fn report_cancellation(error: &Error, printer: Printer) -> Result<(), Exit> {
-    let mut watch_output = WatchOutput { canceled: true, ..WatchOutput::default() };
+    let mut watch_output = WatchResponse {
+        header: Some(ResponseHeader::default()),
+        canceled: true,
+        ..WatchResponse::default()
+    };
     if let Error::Compacted { revision } = error {
         watch_output.compact_revision = *revision;
     }

@@ -7,7 +7,7 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use gotext::quote;
 
-use super::simple::{alarm_name, event_name};
+use super::simple::alarm_name;
 use crate::command_output::CommandOutput;
 
 /// Appends `"Name" : value`; writing to a vector cannot fail.
@@ -52,9 +52,9 @@ impl Fields {
             CommandOutput::Delete(output) => self.delete(output),
             CommandOutput::Txn(output) => self.txn(output),
             CommandOutput::Watch(watch) => {
-                self.header(Some(&watch.header));
+                self.header(watch.header.as_ref());
                 for event in &watch.events {
-                    field!(self.out, "Type", "{}", event_name(event.r#type()));
+                    field!(self.out, "Type", "{}", event.r#type().as_str_name());
                     event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
                     self.key_value("", &event.kv.clone().unwrap_or_default());
                 }

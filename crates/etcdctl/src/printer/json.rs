@@ -22,7 +22,7 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
         CommandOutput::Delete(output) => delete(output),
         CommandOutput::Txn(output) => txn(output),
         CommandOutput::Watch(watch) => Object::new()
-            .raw("Header", &header(&watch.header))
+            .raw("Header", &header(&watch.header.unwrap_or_default()))
             .raw("Events", &array_or_null(&watch.events, event))
             .raw("CompactRevision", &watch.compact_revision.to_string())
             .raw("Canceled", &watch.canceled.to_string())

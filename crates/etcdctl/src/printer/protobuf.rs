@@ -3,78 +3,42 @@
 use api::etcdserverpb as pb;
 use prost::Message;
 
-use crate::command_output::{CommandOutput, WatchOutput};
+use crate::command_output::CommandOutput;
 
-/// Why upstream etcdctl cannot print a response as protobuf.
-#[derive(Debug)]
-pub(super) enum Unsupported {
-    /// The command does not have this format.
-    Format,
-    /// The response cannot be marshalled, with this error message.
-    Message(String),
-}
-
-/// Serializes the response.
-pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Unsupported> {
-    let message: &dyn Encode = match *output {
-        CommandOutput::Put(message) => message,
-        CommandOutput::Get(message) => message,
-        CommandOutput::Delete(message) => message,
-        CommandOutput::Txn(message) => message,
-        CommandOutput::Watch(response) => return Ok(watch(response).encode_to_vec()),
-        CommandOutput::MemberAdd(message) => message,
-        CommandOutput::MemberRemove(_, message) => message,
-        CommandOutput::MemberUpdate(_, message) => message,
-        CommandOutput::MemberPromote(_, message) => message,
-        CommandOutput::MemberList(message) => message,
-        CommandOutput::MoveLeader { response: message, .. } => message,
-        CommandOutput::Downgrade(_, message) => message,
-        CommandOutput::Alarm(message) => message,
-        CommandOutput::RoleGet(_, message) => message,
-        CommandOutput::RoleList(message) => message,
-        CommandOutput::UserGet(_, message) => message,
-        CommandOutput::UserList(message) => message,
-        CommandOutput::AuthStatus(message) => message,
+/// Serializes the response, or returns the error of upstream etcdctl if that cannot.
+pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, String> {
+    Ok(match *output {
+        CommandOutput::Put(message) => message.encode_to_vec(),
+        CommandOutput::Get(message) => message.encode_to_vec(),
+        CommandOutput::Delete(message) => message.encode_to_vec(),
+        CommandOutput::Txn(message) => message.encode_to_vec(),
+        CommandOutput::Watch(message) => message.encode_to_vec(),
+        CommandOutput::MemberAdd(message) => message.encode_to_vec(),
+        CommandOutput::MemberRemove(_, message) => message.encode_to_vec(),
+        CommandOutput::MemberUpdate(_, message) => message.encode_to_vec(),
+        CommandOutput::MemberPromote(_, message) => message.encode_to_vec(),
+        CommandOutput::MemberList(message) => message.encode_to_vec(),
+        CommandOutput::MoveLeader { response: message, .. } => message.encode_to_vec(),
+        CommandOutput::Downgrade(_, message) => message.encode_to_vec(),
+        CommandOutput::Alarm(message) => message.encode_to_vec(),
+        CommandOutput::RoleGet(_, message) => message.encode_to_vec(),
+        CommandOutput::RoleList(message) => message.encode_to_vec(),
+        CommandOutput::UserGet(_, message) => message.encode_to_vec(),
+        CommandOutput::UserList(message) => message.encode_to_vec(),
+        CommandOutput::AuthStatus(message) => message.encode_to_vec(),
         // All messages that have only a header are encoded in the same way.
-        CommandOutput::Done(_, header) => {
-            return Ok(pb::AuthRoleAddResponse { header }.encode_to_vec());
-        }
+        CommandOutput::Done(_, header) => pb::AuthRoleAddResponse { header }.encode_to_vec(),
         // In etcd's client library, these types are not messages, but have the methods of the
         // embedded header, and therefore serialize to its bytes.
-        CommandOutput::Grant(output) => return Ok(header(output.header.as_ref())),
-        CommandOutput::KeepAlive(output) => return Ok(header(output.header.as_ref())),
-        CommandOutput::TimeToLive { response: output, .. } => {
-            return Ok(header(output.header.as_ref()));
-        }
-        CommandOutput::Leases(output) => return Ok(header(output.header.as_ref())),
-        CommandOutput::Revoke(_, output) => return Err(Unsupported::Message(unsupported(output))),
+        CommandOutput::Grant(output) => header(output.header.as_ref()),
+        CommandOutput::KeepAlive(output) => header(output.header.as_ref()),
+        CommandOutput::TimeToLive { response: output, .. } => header(output.header.as_ref()),
+        CommandOutput::Leases(output) => header(output.header.as_ref()),
+        CommandOutput::Revoke(_, output) => return Err(unsupported(output)),
         CommandOutput::Health(_) | CommandOutput::Status(_) | CommandOutput::HashKv(_) => {
-            return Err(Unsupported::Format);
+            return Err(super::unsupported("protobuf"));
         }
-    };
-    Ok(message.encode())
-}
-
-/// A protobuf message of any type.
-trait Encode {
-    fn encode(&self) -> Vec<u8>;
-}
-
-impl<M: Message> Encode for M {
-    fn encode(&self) -> Vec<u8> {
-        self.encode_to_vec()
-    }
-}
-
-fn watch(watch: &WatchOutput) -> pb::WatchResponse {
-    pb::WatchResponse {
-        header: Some(watch.header),
-        events: watch.events.clone(),
-        compact_revision: watch.compact_revision,
-        canceled: watch.canceled,
-        created: watch.created,
-        ..pb::WatchResponse::default()
-    }
+    })
 }
 
 fn header(header: Option<&pb::ResponseHeader>) -> Vec<u8> {

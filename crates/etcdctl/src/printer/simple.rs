@@ -7,7 +7,6 @@ use api::authpb::permission::Type;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
-use api::mvccpb::event::EventType;
 
 use super::{Printer, table};
 use crate::command_output::{CommandOutput, Health};
@@ -29,7 +28,7 @@ pub(super) fn print(printer: Printer, output: &CommandOutput<'_>) -> Vec<u8> {
         CommandOutput::Txn(output) => txn(printer, out, output),
         CommandOutput::Watch(watch) => {
             for event in &watch.events {
-                line!(out, "{}", event_name(event.r#type()));
+                line!(out, "{}", event.r#type().as_str_name());
                 key_values(printer, out, event.prev_kv.as_slice());
                 key_values(printer, out, &[event.kv.clone().unwrap_or_default()]);
             }
@@ -125,13 +124,6 @@ fn cluster_id(header: Option<&pb::ResponseHeader>) -> u64 {
     header.map_or(0, |header| header.cluster_id)
 }
 
-pub(super) fn event_name(kind: EventType) -> &'static str {
-    match kind {
-        EventType::Put => "PUT",
-        EventType::Delete => "DELETE",
-    }
-}
-
 fn rows(out: &mut Vec<u8>, rows: &table::Rows) {
     rows.iter().for_each(|row| line!(out, "{}", row.join(", ")));
 }
@@ -209,12 +201,8 @@ fn alarm_line(out: &mut Vec<u8>, alarm: &pb::AlarmMember) {
 
 /// The name of an alarm, or its number if it is unknown.
 pub(super) fn alarm_name(number: i32) -> String {
-    match pb::AlarmType::try_from(number) {
-        Ok(pb::AlarmType::None) => "NONE".to_owned(),
-        Ok(pb::AlarmType::Nospace) => "NOSPACE".to_owned(),
-        Ok(pb::AlarmType::Corrupt) => "CORRUPT".to_owned(),
-        Err(_) => number.to_string(),
-    }
+    let kind = pb::AlarmType::try_from(number);
+    kind.map_or_else(|_| number.to_string(), |kind| kind.as_str_name().to_owned())
 }
 
 fn permissions(out: &mut Vec<u8>, role: &str, response: &pb::AuthRoleGetResponse) {

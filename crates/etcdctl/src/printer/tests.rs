@@ -4,7 +4,7 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 
 use super::{Format, Printer};
-use crate::command_output::{CommandOutput, Health, WatchOutput};
+use crate::command_output::{CommandOutput, Health};
 
 const FORMATS: [Format; 5] =
     [Format::Simple, Format::Fields, Format::Json, Format::Protobuf, Format::Table];
@@ -138,11 +138,8 @@ fn a_transaction() {
 #[test]
 fn a_watch() {
     let event = Event { r#type: 1, kv: Some(kv()), prev_kv: None };
-    let watch = WatchOutput {
-        header: header().unwrap_or_default(),
-        events: vec![event],
-        ..WatchOutput::default()
-    };
+    let watch =
+        pb::WatchResponse { header: header(), events: vec![event], ..pb::WatchResponse::default() };
     check(
         &CommandOutput::Watch(&watch),
         &[Format::Simple, Format::Json],

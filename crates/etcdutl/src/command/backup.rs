@@ -24,7 +24,7 @@ use super::Out;
 use super::restore::{Restore, reject_newer_release};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result, Words};
-use crate::log::{self, BackupEvents};
+use crate::log;
 use crate::printer::Format;
 
 fn export_advice(Words { store, .. }: &Words) -> String {
@@ -133,7 +133,7 @@ impl<'a> Session<'a> {
                 .with_arguments(super::words(input).store),
             is_json,
             runtime: Builder::new_current_thread().enable_all().build()?,
-            _log: tracing::subscriber::set_default(BackupEvents),
+            _log: tracing::subscriber::set_default(log::backup_events()),
         })
     }
 
@@ -239,8 +239,8 @@ fn retention(input: &Input, warn_only_from: Duration) -> Result<Retention> {
 }
 
 fn interval(input: &Input, flag: &str) -> Result<Duration> {
-    let nanos = u64::try_from(input.nanos(flag)).ok().filter(|nanos| *nanos > 0);
-    nanos.map(Duration::from_nanos).ok_or_else(|| invalid(flag, "it must be greater than 0"))
+    let interval = Some(input.duration(flag)).filter(|interval| !interval.is_zero());
+    interval.ok_or_else(|| invalid(flag, "it must be greater than 0"))
 }
 
 fn explain(error: backup::Error) -> Failure {

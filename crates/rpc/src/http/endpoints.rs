@@ -34,6 +34,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioTimer;
 use parking_lot::RwLock;
+use percent_encoding::percent_decode_str;
 use route::{Route, Target};
 use tokio::sync::{mpsc, oneshot};
 
@@ -143,9 +144,7 @@ impl HttpEndpoints {
             }
         });
     }
-}
 
-impl HttpEndpoints {
     /// Handles an HTTP/2 request. These always come over TLS.
     pub(crate) async fn handle_request(
         &self,
@@ -253,12 +252,17 @@ impl Shared {
         }
         let query = request.uri().query().unwrap_or_default();
         let group = match endpoint {
-            ClientEndpoint::Busy => return busy::handle(self, request, remote).await,
+            ClientEndpoint::Busy => {
+                return admin::read(self, request, &remote, busy::handle(self)).await;
+            }
             ClientEndpoint::Settings => return settings::handle(self, request, remote).await,
-            ClientEndpoint::SelfHeal => return self_heal::handle(self, request, remote).await,
+            ClientEndpoint::SelfHeal => {
+                return admin::read(self, request, &remote, async { self_heal::handle(self) })
+                    .await;
+            }
             ClientEndpoint::Standby => return standby::handle(self, request, remote).await,
             ClientEndpoint::Metrics => return scrape::handle(self, request.headers()).await,
-            _ if request.method() != Method::GET => return method_not_allowed(),
+            _ if request.method() != Method::GET => return method_not_allowed("GET"),
             ClientEndpoint::Version => return self.version(),
             ClientEndpoint::Vars => return vars::handle(&self.state),
             ClientEndpoint::Health => return checks::health(self, query).await,
@@ -399,9 +403,9 @@ fn nosniff(mut response: HttpResponse) -> HttpResponse {
     response
 }
 
-fn method_not_allowed() -> HttpResponse {
+fn method_not_allowed(allowed: &'static str) -> HttpResponse {
     let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
-    response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
     response
 }
 
@@ -414,26 +418,7 @@ fn query_values<'q>(query: &'q str, name: &'q str) -> impl Iterator<Item = Strin
 }
 
 fn decode_query_component(text: &str) -> String {
-    let mut out = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'+' => out.push(b' '),
-            b'%' => {
-                let mut lookahead = bytes.clone();
-                let mut digit = || lookahead.next().and_then(|byte| char::from(byte).to_digit(16));
-                match (digit(), digit()) {
-                    (Some(high), Some(low)) => {
-                        out.push(u8::try_from(high << 4 | low).unwrap_or(b'?'));
-                        bytes = lookahead;
-                    }
-                    _ => out.push(b'%'),
-                }
-            }
-            byte => out.push(byte),
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use client::auth::PermissionType;
+use client::auth::{Permission, PermissionType};
 use serde::Deserialize;
 use stdio::encoding;
 
@@ -25,28 +25,8 @@ pub(super) struct User {
     pub(super) roles: Vec<String>,
 }
 
-/// A permission on a key range, encoded as the server stores it.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Permission {
-    pub(super) access: PermissionType,
-    pub(super) key: Vec<u8>,
-    pub(super) end: Vec<u8>,
-}
-
-impl Permission {
-    pub(super) fn has_same_range(&self, other: &Self) -> bool {
-        self.key == other.key && self.end == other.end
-    }
-}
-
-impl From<client::auth::Permission> for Permission {
-    fn from(stored: client::auth::Permission) -> Self {
-        Self {
-            access: stored.perm_type(),
-            key: stored.key.to_vec(),
-            end: stored.range_end.to_vec(),
-        }
-    }
+pub(super) fn has_same_range(one: &Permission, other: &Permission) -> bool {
+    one.key == other.key && one.range_end == other.range_end
 }
 
 #[derive(Deserialize)]
@@ -132,8 +112,9 @@ fn permissions(entries: Vec<PermissionEntry>) -> Result<Vec<Permission>, &'stati
             Access::Write => PermissionType::Write,
             Access::ReadWrite => PermissionType::Readwrite,
         };
-        let permission = Permission { access, key, end };
-        if permissions.iter().any(|other| other.has_same_range(&permission)) {
+        let permission =
+            Permission { perm_type: access.into(), key: key.into(), range_end: end.into() };
+        if permissions.iter().any(|other| has_same_range(other, &permission)) {
             return Err("two permissions have the same keys; use one with the access readwrite");
         }
         permissions.push(permission);
@@ -180,7 +161,7 @@ mod tests {
         let desired = parse(text).expect("a valid file");
         let ranges: Vec<_> = desired.roles["r"]
             .iter()
-            .map(|perm| [&perm.key[..], &perm.end[..]].join(&b' '))
+            .map(|perm| [&perm.key[..], &perm.range_end[..]].join(&b' '))
             .collect();
         assert_eq!(ranges, [&b"a "[..], b"a b", b"\0 \0"]);
         assert_eq!(desired.users[ROOT].roles, [ROOT]);

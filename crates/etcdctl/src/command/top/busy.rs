@@ -9,10 +9,11 @@ pub(super) mod view;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use super::Member;
 use super::selection::Sort;
-use super::{Member, query_all};
 use crate::debug_endpoint::{self, DebugEndpoint};
 
 const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
@@ -167,7 +168,7 @@ pub(super) struct Report {
 
 /// Queries all members.
 pub(super) async fn fetch(members: &[Member]) -> Report {
-    Report::merge(query_all(members, query).await)
+    Report::merge(join_all(members.iter().cloned().map(query)).await)
 }
 
 async fn query(Member { endpoint, client, .. }: Member) -> (String, Result<Page, String>) {

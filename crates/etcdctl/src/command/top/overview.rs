@@ -6,10 +6,11 @@ pub(super) mod view;
 use std::collections::BTreeMap;
 
 use api::etcdserverpb::StatusResponse;
+use futures_util::future::join_all;
 use metrics::Readings;
 use tokio::time::Instant;
 
-use super::{Member, query_all};
+use super::Member;
 
 /// A sample of a member's state.
 #[derive(Clone, Debug)]
@@ -42,7 +43,7 @@ impl ClusterView {
 
     /// Samples all members. The current samples become the previous ones.
     pub(super) async fn update(&mut self, members: &[Member]) {
-        let now = query_all(members, MemberSample::take).await;
+        let now = join_all(members.iter().cloned().map(MemberSample::take)).await;
         self.previous = std::mem::replace(&mut self.current, now);
         let has_name =
             |sample: &MemberSample| sample.id().is_none_or(|id| self.names.contains_key(&id));

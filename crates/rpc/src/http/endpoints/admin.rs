@@ -9,9 +9,9 @@ use api::Error;
 use auth::Identity;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue, X_FRAME_OPTIONS};
 use http::request::Parts;
-use http::{Method, StatusCode, Uri};
+use http::{Method, Request, StatusCode, Uri};
 
-use super::{HttpResponse, IsSecure, Shared, error, method_not_allowed};
+use super::{HttpResponse, IsSecure, RequestBody, Shared, error, method_not_allowed};
 use crate::Port;
 use crate::call::users::strip_bearer_prefix;
 use crate::transport::Remote;
@@ -65,20 +65,25 @@ pub(super) fn reject_caller(
     None
 }
 
-/// Rejects a request for an endpoint that can only be read, unless it is a GET that passes
+/// Serves an endpoint that can only be read. `respond` runs only for a GET that passes
 /// [`reject_request`] and [`check`].
-pub(super) async fn reject_read(
+pub(super) async fn read(
     shared: &Shared,
-    head: &Parts,
+    request: Request<RequestBody>,
     remote: &Remote,
-) -> Option<HttpResponse> {
-    if let Some(rejection) = reject_request(shared, head, remote) {
-        return Some(rejection);
+    respond: impl Future<Output = HttpResponse>,
+) -> HttpResponse {
+    let (head, _) = request.into_parts();
+    if let Some(rejection) = reject_request(shared, &head, remote) {
+        return rejection;
     }
     if head.method != Method::GET {
-        return Some(method_not_allowed());
+        return method_not_allowed("GET");
     }
-    check(shared, &head.headers, remote).await.result.err().map(auth_error_response)
+    match check(shared, &head.headers, remote).await.result {
+        Ok(()) => respond.await,
+        Err(reason) => auth_error_response(reason),
+    }
 }
 
 /// Whether `--host-whitelist` or `--advertise-client-urls` has this host name.

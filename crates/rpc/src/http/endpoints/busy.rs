@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use api::Error;
 use hotspots::{Load, Measure, Sketch, Slowest, Summary, Window};
-use http::{Request, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::{HttpResponse, RequestBody, Shared, admin, error};
+use super::{HttpResponse, Shared, admin, error};
 use crate::observe::activity::name_text;
-use crate::transport::Remote;
 use crate::{Activity, WatchInput};
 
 /// The maximum number of prefixes that are counted separately, and that the endpoint reports.
@@ -23,15 +22,7 @@ const REPORTED_PREFIXES_MAX: usize = 100;
 /// slash.
 const OTHER_PREFIXES_LABEL: &str = "(others)";
 
-pub(super) async fn handle(
-    shared: &Shared,
-    request: Request<RequestBody>,
-    remote: Remote,
-) -> HttpResponse {
-    let (head, _) = request.into_parts();
-    if let Some(rejection) = admin::reject_read(shared, &head, &remote).await {
-        return rejection;
-    }
+pub(super) async fn handle(shared: &Shared) -> HttpResponse {
     match timeout(shared.limits.request_timeout(), report(shared)).await {
         Ok(Ok(report)) => admin::json_response(&report),
         Ok(Err(reason)) => error(StatusCode::SERVICE_UNAVAILABLE, &reason.to_string()),

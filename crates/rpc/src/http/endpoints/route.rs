@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use api::http::ClientEndpoint;
 use http::{Method, Uri};
+use percent_encoding::percent_decode_str;
 
 use crate::Port;
 use crate::http::gateway;
@@ -106,19 +107,9 @@ fn is_served(endpoint: ClientEndpoint, port: Port) -> bool {
 
 /// Percent-decodes a path; `None` if an escape is malformed.
 fn unescape(path: &str) -> Option<String> {
-    let mut out = Vec::with_capacity(path.len());
-    let mut bytes = path.bytes();
-    while let Some(byte) = bytes.next() {
-        if byte != b'%' {
-            out.push(byte);
-            continue;
-        }
-        let mut digit = || bytes.next().and_then(|byte| char::from(byte).to_digit(16));
-        let high = digit()?;
-        let low = digit()?;
-        out.push(u8::try_from(high << 4 | low).unwrap_or(b'?'));
-    }
-    Some(String::from_utf8_lossy(&out).into_owned())
+    let has_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let is_valid = path.split('%').skip(1).all(has_digits);
+    is_valid.then(|| percent_decode_str(path).decode_utf8_lossy().into_owned())
 }
 
 /// Percent-encodes the bytes that Go encodes in a path.

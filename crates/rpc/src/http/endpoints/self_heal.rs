@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use cluster::hex;
 use heal::{HashCheckResult, Repairs};
-use http::Request;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use super::{HttpResponse, RequestBody, Shared, admin};
+use super::{HttpResponse, Shared, admin};
 use crate::State;
-use crate::transport::Remote;
 
 /// The response. IDs are hexadecimal strings, because many readers of JSON round numbers of 64
 /// bits.
@@ -44,15 +42,7 @@ struct ReplacementReport {
 }
 
 // DIFF(etcd): etcd has no such endpoint.
-pub(super) async fn handle(
-    shared: &Shared,
-    request: Request<RequestBody>,
-    remote: Remote,
-) -> HttpResponse {
-    let (head, _) = request.into_parts();
-    if let Some(rejection) = admin::reject_read(shared, &head, &remote).await {
-        return rejection;
-    }
+pub(super) fn handle(shared: &Shared) -> HttpResponse {
     admin::json_response(&report(&shared.state))
 }
 

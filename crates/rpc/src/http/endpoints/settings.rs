@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
@@ -39,9 +38,7 @@ pub(super) async fn handle(
         return rejection;
     }
     if !matches!(head.method, Method::GET | Method::POST) {
-        let mut response = method_not_allowed();
-        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
-        return response;
+        return method_not_allowed("GET, POST");
     }
     let mut decision = admin::check(shared, &head.headers, &remote).await;
     let mut parsed = Ok(ParsedRequest { action: SettingsAction::List, force: false });

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use api::{Code, Error, Status};
 use auth::Identity;
-use http::header::{ALLOW, HeaderValue};
 use http::{Method, Request, StatusCode};
 use serde::Deserialize;
 use standby::Announcement;
@@ -54,9 +53,7 @@ pub(super) async fn handle(
         Method::GET => Some(StandbyRequest::default()),
         Method::POST => read_request(shared, body).await,
         _ => {
-            let mut response = method_not_allowed();
-            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
-            return response;
+            return method_not_allowed("GET, POST");
         }
     };
     let credentials = parsed.as_mut().and_then(|parsed| parsed.login.take());

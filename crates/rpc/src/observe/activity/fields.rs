@@ -2,7 +2,7 @@
 //! ever written, so neither values nor passwords can reach a log.
 
 use api::service::Rpc;
-use api::wire::{Field, Reader, Value, append_varint};
+use api::wire::{Reader, Value, append_varint, fields};
 
 /// A field of a message that is written to the log.
 #[derive(Clone, Copy, Debug)]
@@ -307,12 +307,6 @@ fn last_request(op: &[u8]) -> &[u8] {
         rest = &op[op.len() - reader.remaining()..];
     }
     last_value
-}
-
-/// The fields of a message, up to the first error.
-fn fields(message: &[u8]) -> impl Iterator<Item = Field<'_>> {
-    let mut reader = Reader::new(message);
-    std::iter::from_fn(move || reader.next_field().ok().flatten()).fuse()
 }
 
 /// The contents of all fields with this number.
