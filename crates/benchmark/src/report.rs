@@ -32,6 +32,15 @@ struct SecondStats {
     count: u64,
 }
 
+impl SecondStats {
+    fn add(&mut self, other: Self) {
+        self.min = self.min.min(other.min);
+        self.max = self.max.max(other.max);
+        self.sum = self.sum.saturating_add(other.sum);
+        self.count += other.count;
+    }
+}
+
 impl Recorder {
     pub(crate) fn new(per_second_stats: bool) -> Self {
         Self {
@@ -51,16 +60,8 @@ impl Recorder {
         let Some(stats_by_second) = &mut self.stats_by_second else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let start_second = now.saturating_sub(latency).as_secs();
-        let stats = stats_by_second.entry(start_second).or_insert(SecondStats {
-            min: nanos,
-            max: nanos,
-            sum: 0,
-            count: 0,
-        });
-        stats.min = stats.min.min(nanos);
-        stats.max = stats.max.max(nanos);
-        stats.sum = stats.sum.saturating_add(nanos);
-        stats.count += 1;
+        let stats = SecondStats { min: nanos, max: nanos, sum: nanos, count: 1 };
+        stats_by_second.entry(start_second).and_modify(|total| total.add(stats)).or_insert(stats);
     }
 
     pub(crate) fn add_error(&mut self, error: &impl ToString) {
@@ -75,16 +76,11 @@ impl Recorder {
             *self.errors.entry(error).or_default() += count;
         }
         let Some(stats_by_second) = &mut self.stats_by_second else { return };
-        for (unix_second, other_stats) in other.stats_by_second.unwrap_or_default() {
-            let stats = stats_by_second.entry(unix_second).or_insert(SecondStats {
-                sum: 0,
-                count: 0,
-                ..other_stats
-            });
-            stats.min = stats.min.min(other_stats.min);
-            stats.max = stats.max.max(other_stats.max);
-            stats.sum = stats.sum.saturating_add(other_stats.sum);
-            stats.count += other_stats.count;
+        for (unix_second, stats) in other.stats_by_second.unwrap_or_default() {
+            stats_by_second
+                .entry(unix_second)
+                .and_modify(|total| total.add(stats))
+                .or_insert(stats);
         }
     }
 
