@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 /// How many constants etcd's `rpctypes` declares.
 const DECLARED: usize = 63;
-/// How many more errors the server sends: two context errors, eight raw texts, two of RangeStream,
-/// and one of this server's own.
-const RAW: usize = 13;
+/// How many more errors the server sends: two context errors, eight raw texts, and two of
+/// RangeStream.
+const RAW: usize = 12;
 
 #[test]
 fn every_text_appears_once() {
@@ -42,7 +42,7 @@ fn errors_by_declared_code() {
         (Code::FailedPrecondition, 24),
         (Code::OutOfRange, 3),
         (Code::Unimplemented, 2),
-        (Code::Unavailable, 9),
+        (Code::Unavailable, 8),
         (Code::DataLoss, 1),
         (Code::Unauthenticated, 1),
     ];
