@@ -9,7 +9,7 @@ use harness::certificates::Certificates;
 use harness::grpc::Address;
 use harness::network::UniformNetwork;
 use harness::process::{KillOnDrop, Signal};
-use harness::server::{Member, Server};
+use harness::server::Member;
 use harness::usage::cpu_seconds;
 use harness::{Cluster, guard};
 use rustix::fs::{Advice, fadvise};
@@ -38,7 +38,8 @@ pub(crate) struct MeasuredCluster {
 impl MeasuredCluster {
     /// Starts members without TLS.
     pub(crate) fn plaintext(side: &Side, work: &Path, members: usize) -> Result<Self> {
-        Self::start(side, new_members(side, work, members), &[], None)
+        let mut cluster = Self::new(side, new_members(side, work, members), &[]);
+        cluster.launch().map(|()| cluster)
     }
 
     /// Starts members without TLS that reach each other through a network, which has no delay yet.
@@ -47,7 +48,7 @@ impl MeasuredCluster {
         work: &Path,
         members: usize,
     ) -> Result<(Self, UniformNetwork)> {
-        let mut cluster = Self::new(side, new_members(side, work, members), &[], None);
+        let mut cluster = Self::new(side, new_members(side, work, members), &[]);
         let network = UniformNetwork::before(&mut cluster.processes)?;
         cluster.launch()?;
         // Until the cluster has its version, some writes take another round trip.
@@ -70,28 +71,17 @@ impl MeasuredCluster {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let flags = [certificates.server_flags(), certificates.peer_flags(), flags].concat();
         let [authority, certificate, key] = certificates.etcdctl("root").map(|(_, path)| path);
-        let tls = Tls::new().authorities(authority).certificate(certificate, key);
-        let mut cluster = Self::start(side, members, &flags, Some(tls))?;
+        let mut cluster = Self::new(side, members, &flags);
+        cluster.tls = Some(Tls::new().authorities(authority).certificate(certificate, key));
         cluster.address.tls = Some(certificates.connector("root")?);
-        Ok(cluster)
+        cluster.launch().map(|()| cluster)
     }
 
-    fn start(
-        side: &Side,
-        members: Vec<Member>,
-        flags: &[String],
-        tls: Option<Tls>,
-    ) -> Result<Self> {
-        let mut cluster = Self::new(side, members, flags, tls);
-        cluster.launch()?;
-        Ok(cluster)
-    }
-
-    fn new(side: &Side, members: Vec<Member>, flags: &[String], tls: Option<Tls>) -> Self {
+    fn new(side: &Side, members: Vec<Member>, flags: &[String]) -> Self {
         let mut processes = Cluster::new(&side.binary, members, 2 * PATIENCE);
         processes.flags = [&FLAGS.map(str::to_owned), flags].concat();
         let address = Address::from(String::new());
-        Self { guards: Vec::new(), processes, tls, address }
+        Self { guards: Vec::new(), processes, tls: None, address }
     }
 
     fn launch(&mut self) -> Result {
@@ -178,7 +168,7 @@ impl MeasuredCluster {
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.processes.servers().map(Server::pid).collect()
+        self.processes.servers().map(|server| server.pid()).collect()
     }
 
     pub(crate) fn signal(&self, member: usize, signal: Signal) -> Result {

@@ -62,10 +62,7 @@ fn stop(
 fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Measurement>> {
     let leader = block_on(cluster.leader())?;
     let follower = (leader + 1) % MEMBERS;
-    let (healthy, ()) = steady::during(cluster, follower, || {
-        thread::sleep(duration / 4);
-        Ok(())
-    })?;
+    let healthy = steady::write_for(cluster, follower, duration / 4)?;
     if block_on(cluster.leader())? != leader {
         return Err("the leader has changed while it was healthy".into());
     }

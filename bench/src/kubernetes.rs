@@ -115,21 +115,12 @@ pub(crate) async fn clear(client: &Client) -> Result {
 /// exceed `p99_max`.
 pub(crate) fn measure(setup: &Setup, side: &Side, nodes: u64, p99_max: Duration) -> Result<Run> {
     let cluster = MeasuredCluster::secured(side, &setup.work, MEMBERS, &[])?;
-    drive_within(setup, &cluster, nodes, &format!("{nodes} nodes"), p99_max)
+    drive(setup, &cluster, nodes, &format!("{nodes} nodes"), p99_max)
 }
 
 /// Runs the load once, on a cluster that has no keys of Kubernetes. The names of the results begin
 /// with `title`.
 pub(crate) fn drive(
-    setup: &Setup,
-    cluster: &MeasuredCluster,
-    nodes: u64,
-    title: &str,
-) -> Result<Run> {
-    drive_within(setup, cluster, nodes, title, Duration::MAX)
-}
-
-fn drive_within(
     setup: &Setup,
     cluster: &MeasuredCluster,
     nodes: u64,

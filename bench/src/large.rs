@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
@@ -75,7 +75,7 @@ fn measure(
     let mut drive = |cluster: &MeasuredCluster, title: &str| {
         eprintln!("bench: Kubernetes with {} nodes, {title}", setup.nodes);
         block_on(async { kubernetes::clear(&cluster.connect(0).await?).await })?;
-        let run = kubernetes::drive(setup, cluster, setup.nodes, title)?;
+        let run = kubernetes::drive(setup, cluster, setup.nodes, title, Duration::MAX)?;
         eprintln!("bench:   p99 of writes [ms]: {:.1}", run.write_p99_ms);
         outcome.case(&format!("{title}: all work is done"), run.verified);
         outcome.case(&format!("{title}: all requests are answered"), run.all_succeeded);

@@ -126,7 +126,7 @@ fn measure(setup: &Setup, side: &Side) -> Result<Vec<Measurement>> {
         keep_alives.is_stopped.set(true);
         timeout(PATIENCE, streams.join_all()).await.map_err(|_| "renewals get no answer")?;
         let survivor = &keep_alives.addresses[(leader + 1) % MEMBERS];
-        let channel = Channel::connect_to(survivor).await.map_err(|err| err.to_string())?;
+        let channel = Channel::connect_to(survivor).await?;
         let expired = keep_alives.leases - count_leases(&channel).await?;
         eprintln!("bench:   the renewals have stopped");
         let expiry_lag =
@@ -154,8 +154,7 @@ fn measure(setup: &Setup, side: &Side) -> Result<Vec<Measurement>> {
 
 impl KeepAlives {
     async fn grant_all(&self) -> Result {
-        let channel = Channel::connect_to(&self.addresses[0]).await;
-        let channel = Rc::new(channel.map_err(|err| err.to_string())?);
+        let channel = Rc::new(Channel::connect_to(&self.addresses[0]).await?);
         let ttl = self.ttl.as_secs() as i64;
         while self.granted.get() < self.leases {
             let last = self.leases.min(self.granted.get() + GRANTS_IN_FLIGHT);
@@ -194,8 +193,7 @@ impl KeepAlives {
         is_failover: bool,
     ) -> std::result::Result<(), Failure> {
         let channel = Channel::connect_to(address).await?;
-        let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-        let mut stream = channel.stream::<_, pb::LeaseKeepAliveResponse>(path).await?;
+        let mut stream = channel.stream("/etcdserverpb.Lease/LeaseKeepAlive").await?;
         let ids: Vec<i64> =
             (i64::from(number) + 1..=self.leases).step_by(STREAMS as usize).collect();
         let mut ticks = interval_at(Instant::now() + TICK * number / STREAMS, TICK);
@@ -210,7 +208,7 @@ impl KeepAlives {
         let mut in_flight = 0_usize;
         while in_flight > 0 || !self.is_stopped.get() {
             tokio::select! {
-                response = stream.next() => {
+                response = stream.next::<pb::LeaseKeepAliveResponse>() => {
                     response?;
                     in_flight = in_flight.saturating_sub(1);
                     self.responses.update(|count| count + 1);
@@ -235,7 +233,7 @@ impl KeepAlives {
 async fn count_leases(channel: &Channel) -> Result<i64> {
     let request = pb::LeaseLeasesRequest::default();
     let response = timeout(PATIENCE, channel.unary("/etcdserverpb.Lease/LeaseLeases", &request));
-    let response: pb::LeaseLeasesResponse = response.await?.map_err(|err| err.to_string())?;
+    let response: pb::LeaseLeasesResponse = response.await??;
     Ok(response.leases.len() as i64)
 }
 

@@ -11,7 +11,7 @@ use api::etcdserverpb as pb;
 use api::service::Rpc;
 use bytes::Bytes;
 use harness::Outcome;
-use harness::grpc::{Channel, Failure, Stream, lock_request};
+use harness::grpc::{Call, Channel, Failure, lock_request};
 use harness::usage::cpu_seconds;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -79,8 +79,7 @@ fn measure(
     block_on(async {
         let mut channels = Vec::new();
         for number in 0..CONNECTIONS {
-            let channel = Channel::connect_to(&cluster.address(number % MEMBERS)).await;
-            channels.push(Rc::new(channel.map_err(|err| err.to_string())?));
+            channels.push(Rc::new(Channel::connect_to(&cluster.address(number % MEMBERS)).await?));
         }
         let client = |number: usize| Client {
             channel: Rc::clone(&channels[number % CONNECTIONS]),
@@ -121,7 +120,7 @@ struct Client {
     channel: Rc<Channel>,
     /// The ID of its lease, which is also in its keys.
     id: i64,
-    keep_alive_stream: Option<Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>>,
+    keep_alive_stream: Option<Call>,
 }
 
 impl Client {
@@ -164,7 +163,7 @@ impl Client {
                     None => self.channel.stream(Rpc::LeaseKeepAlive.method().path).await?,
                 };
                 stream.send(&pb::LeaseKeepAliveRequest { id }, false)?;
-                let is_alive = stream.next().await?.ttl > 0;
+                let is_alive = stream.next::<pb::LeaseKeepAliveResponse>().await?.ttl > 0;
                 self.keep_alive_stream = Some(stream);
                 if is_alive { Ok(()) } else { Err(Failure::broken("the lease is lost")) }
             }

@@ -295,9 +295,7 @@ fn run(options: Options) -> Result<bool, String> {
             write(path, &format!("{run} on {}.\n\n{tables}", table::machine()))?;
         }
     }
-    outcome.print_skipped();
-    outcome.print_total("bench", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("bench", started_at))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
@@ -547,22 +545,13 @@ impl Comparison<'_> {
     fn measure_keys(&mut self) -> Result<(), String> {
         let Self { tools, setup: Setup { sides, work, quick, .. }, rows, .. } = self;
         let keys = if *quick { 100_000 } else { 1_000_000 };
-        let mut memory = Vec::new();
-        let mut restart = Vec::new();
-        for side in sides {
-            let filled = filled::Filled::start(tools, side, work, keys)?;
-            thread::sleep(Duration::from_secs(1));
-            memory.push(filled.memory_mb()?);
-            let (filled, seconds) = filled.restart()?;
-            restart.push(seconds);
-            filled.remove();
-        }
-        let mut row = |what: &str, unit, values: &[f64]| {
+        let etcd = filled::measure(tools, &sides[0], work, keys)?;
+        let quorate = filled::measure(tools, &sides[1], work, keys)?;
+        let measures = [("anonymous memory", "MB"), ("SIGKILL to healthy", "s")];
+        for (index, (what, unit)) in measures.into_iter().enumerate() {
             let what = format!("{keys} keys of 32+256 bytes: {what}");
-            rows.push(Row::new(what, unit, values[0], values[1]));
-        };
-        row("anonymous memory", "MB", &memory);
-        row("SIGKILL to healthy", "s", &restart);
+            rows.push(Row::new(what, unit, etcd[index], quorate[index]));
+        }
         Ok(())
     }
 }

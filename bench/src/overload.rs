@@ -174,11 +174,7 @@ fn start(setup: &Setup, side: &Side) -> Result<MeasuredCluster> {
 
 /// The latency of the light client when it is alone.
 fn without_load(cluster: &MeasuredCluster) -> Result<Summary> {
-    let wait = || {
-        thread::sleep(SAMPLE);
-        Ok(())
-    };
-    steady::during(cluster, 0, wait).map(|(writes, ())| Summary::of(&writes))
+    Ok(Summary::of(&steady::write_for(cluster, 0, SAMPLE)?))
 }
 
 async fn connect(cluster: &MeasuredCluster) -> Result<Vec<Client>> {

@@ -5,7 +5,6 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::{JoinSet, LocalSet};
 
@@ -13,14 +12,9 @@ use crate::rounds::Result;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(crate) fn runtime() -> std::io::Result<Runtime> {
-    Builder::new_current_thread().enable_all().build()
-}
-
 /// Runs a future on this thread, where it can spawn local tasks.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = runtime()?;
-    LocalSet::new().block_on(&runtime, future)
+    LocalSet::new().block_on(&harness::runtime()?, future)
 }
 
 /// Starts each job at its time after now, and returns the results when all have ended. `start` also

@@ -48,7 +48,7 @@ pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
 /// Runs a load, and returns the proxy's CPU time for each operation.
 fn cpu_us(proxy: &GrpcProxy, tools: &Tools, load: &Load, quick: bool) -> Result<f64, String> {
     let size = load.size(quick);
-    let before = cpu_seconds(proxy.pid())?;
+    let before = cpu_seconds(proxy.process.pid())?;
     read_report(&benchmark(tools, &proxy.endpoint, &load.args(size))?)?;
-    Ok((cpu_seconds(proxy.pid())? - before) * 1e6 / (size * load.weight) as f64)
+    Ok((cpu_seconds(proxy.process.pid())? - before) * 1e6 / (size * load.weight) as f64)
 }

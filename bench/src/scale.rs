@@ -13,11 +13,8 @@ use harness::tools::Tools;
 
 use self::fill::Data;
 use self::member::MemberUnderTest;
-use crate::pace::runtime;
-use crate::rounds::Setup;
+use crate::rounds::{Result, Setup};
 use crate::{Side, digits};
-
-type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// With values of this size, 10 million keys and a million old revisions take 9 GB.
 const VALUE_BYTES: usize = 630;
@@ -181,7 +178,7 @@ fn with_client<T>(
     endpoint: &str,
     calls: impl AsyncFnOnce(&client::Client) -> Result<T>,
 ) -> Result<T> {
-    runtime()?.block_on(async {
+    harness::runtime()?.block_on(async {
         calls(&client::Client::connect(client::Config::new([endpoint])).await?).await
     })
 }

@@ -1,6 +1,5 @@
 //! `--only stalls`: write latency while a member deletes old WAL segments or an old database file.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use client::Put;
@@ -43,9 +42,9 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
 
 fn measure(cluster: &MeasuredCluster, size: &Size) -> Result<Vec<Measurement>> {
     block_on(load(cluster, size.keys))?;
-    let after_load = write_for(cluster, size.after_load)?;
+    let after_load = steady::write_for(cluster, 0, size.after_load)?;
     let (during, took) = steady::during(cluster, 0, || block_on(defragment(cluster)))?;
-    let after = write_for(cluster, size.after_defragmentation)?;
+    let after = steady::write_for(cluster, 0, size.after_defragmentation)?;
     let mut measurements = vec![measurement("defragmentation: duration", "s", took.as_secs_f64())];
     measurements.extend(latencies("after a bulk load", &after_load));
     measurements.extend(latencies("during defragmentation", &during));
@@ -67,14 +66,6 @@ async fn defragment(cluster: &MeasuredCluster) -> Result<Duration> {
     let started_at = Instant::now();
     client.defragment(&cluster.url(0)).await?;
     Ok(started_at.elapsed())
-}
-
-fn write_for(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Write>> {
-    let (writes, ()) = steady::during(cluster, 0, || {
-        thread::sleep(duration);
-        Ok(())
-    })?;
-    Ok(writes)
 }
 
 fn latencies(phase: &str, writes: &[Write]) -> [Measurement; 2] {

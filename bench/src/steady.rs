@@ -90,6 +90,19 @@ pub(crate) fn during<T: Send>(
     })
 }
 
+/// Writes through `member` for some time, in which nothing else happens.
+pub(crate) fn write_for(
+    cluster: &MeasuredCluster,
+    member: usize,
+    time: Duration,
+) -> Result<Vec<Write>> {
+    let wait = || {
+        thread::sleep(time);
+        Ok(())
+    };
+    during(cluster, member, wait).map(|(writes, ())| writes)
+}
+
 fn is_timeout(error: &client::Error) -> bool {
     use api::Error::{Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail};
     let timeouts = [Timeout, TimeoutDueToConnectionLost, TimeoutDueToLeaderFail];

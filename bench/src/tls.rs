@@ -15,7 +15,6 @@ use super::{
     Comparison, Load, Measurements, Row, Setup, Side, benchmark, cpu_seconds, drive, load,
     read_report, settle,
 };
-use crate::pace::runtime;
 
 /// The maximum CPU time that quorate may need, as a fraction of etcd's.
 const PUT_MAX: f64 = 1.0 / 4.0;
@@ -125,7 +124,7 @@ impl TlsServer<'_> {
     fn handshakes(&self, count: usize) -> Result<f64, String> {
         let connector = self.certificates.connector("unnamed")?;
         let address = self.server.endpoint();
-        let runtime = runtime().map_err(|e| e.to_string())?;
+        let runtime = harness::runtime()?;
         let before = cpu_seconds(self.server.pid())?;
         runtime.block_on(async {
             let mut callers = JoinSet::new();

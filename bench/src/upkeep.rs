@@ -13,7 +13,6 @@ use harness::tools::Tools;
 
 use self::work::{Target, Work};
 use crate::keys::connect;
-use crate::pace::runtime;
 use crate::rounds::Setup;
 use crate::steady::{percentiles, puts_and_reads_during};
 use crate::{Side, digits, median};
@@ -86,7 +85,7 @@ fn measure(side: &Side, dir: &Path, size: &Size) -> Result<Vec<Measurements>, St
     let member = Member::new(dir.join(format!("upkeep-{}", side.name)));
     let _server = Server::start(&side.binary, &member, &[])?;
     let target = Target { binary: &side.binary, member: &member, keys: size.keys };
-    let runtime = runtime().map_err(|err| err.to_string())?;
+    let runtime = harness::runtime()?;
     let client = runtime.block_on(connect(&member.endpoint())).map_err(|err| err.to_string())?;
     eprintln!("bench: {} keys in {}", size.keys, side.name);
     runtime.block_on(target.fill(&client)).map_err(|err| err.to_string())?;

@@ -5,20 +5,19 @@ mod crates;
 mod debian;
 mod image;
 
-use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use harness::Outcome;
-use harness::process::KillOnDrop;
-use harness::server::{Member, http_get};
+use harness::process::Process;
+use harness::server::{Member, is_healthy};
 
+use crate::Result;
 use crate::binaries::Binaries;
 use crate::command::{TIMEOUT, find, output, tool};
 use crate::options::{Options, Part};
 use crate::release::Release;
-use crate::{Result, files};
 
 pub(crate) fn run(
     options: &Options,
@@ -108,19 +107,16 @@ fn expect_text(text: &str, expected: &str) -> Result {
 fn smoke_test(log: &Path, dir: &str, program: impl Fn(&str) -> Command) -> Result {
     let member = Member::new(format!("{dir}/data").into());
     let backup = format!("{dir}/backup.db");
-    let file = File::create(log).map_err(|err| format!("{}: {err}", log.display()))?;
     // The default URLs name `localhost`, which an empty root can't resolve.
     let args = member.args().into_iter().map(|arg| arg.replace("127.0.0.1", "localhost"));
-    let server = program("etcd").args(args).stderr(file).spawn();
-    let mut server = KillOnDrop(server.map_err(|err| format!("cannot run etcd: {err}"))?);
-    let is_healthy = harness::wait_for(TIMEOUT, Duration::from_millis(50), || {
-        let has_exited = !matches!(server.0.try_wait(), Ok(None));
-        let is_healthy =
-            http_get(member.health_port, "/health").is_ok_and(|body| body.contains("true"));
+    let mut server = Process::spawn_to(log, program("etcd").args(args))?;
+    let has_started = harness::wait_for(TIMEOUT, Duration::from_millis(50), || {
+        let has_exited = server.status() != Ok(None);
+        let is_healthy = is_healthy(member.health_port);
         (has_exited || is_healthy).then_some(is_healthy)
     });
-    if is_healthy != Some(true) {
-        return Err(format!("etcd has not started: {}", files::read(log)?));
+    if has_started != Some(true) {
+        return Err(format!("etcd has not started: {}", server.log()));
     }
     let flags = ["--endpoints", &member.endpoint(), "--dial-timeout=60s", "--command-timeout=60s"];
     let etcdctl = |args: &[&str]| output(program("etcdctl").args(flags).args(args));

@@ -42,9 +42,6 @@ pub(crate) fn run(command: &mut Command) -> Result {
 
 /// Finds a binary in `PATH`. The error names the Debian package that has it.
 pub(crate) fn find(program: &str, package: &str) -> Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let binary_path = std::env::split_paths(&path)
-        .map(|path_dir| path_dir.join(program))
-        .find(|candidate| candidate.is_file());
-    binary_path.ok_or_else(|| format!("{program} is missing: apt-get install {package}"))
+    harness::on_path(program)
+        .ok_or_else(|| format!("{program} is missing: apt-get install {package}"))
 }

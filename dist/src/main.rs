@@ -54,9 +54,7 @@ fn main() -> ExitCode {
             check::run(&options, &release, binaries, &mut outcome);
         }
         outcome.case("build", build_result.map(drop));
-        outcome.print_skipped();
-        outcome.print_total("dist", started_at);
-        Ok(outcome.success())
+        Ok(outcome.finish("dist", started_at))
     })
 }
 

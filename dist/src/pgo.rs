@@ -70,8 +70,8 @@ pub(crate) fn build(
 /// Builds an instrumented server, runs the workloads on it, and returns the path of the profile.
 fn train(release: &Release, arch: Arch) -> Result<PathBuf> {
     let mut merge = profdata()?;
-    let bench = harness::cargo_build(&["--release"], "release", "bench")?;
-    let benchmark = harness::cargo_build(&["--release"], "release", "benchmark")?;
+    let bench = harness::release_build("bench")?;
+    let benchmark = harness::release_build("benchmark")?;
     eprintln!("dist: building a server that counts its branches");
     // With relocated counters, the counts go straight to a file. Members are killed by a signal,
     // and would not write them.

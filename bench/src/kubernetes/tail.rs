@@ -2,23 +2,14 @@
 //! high.
 
 use std::cell::Cell;
-use std::error::Error;
-use std::fmt;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
 /// The error of a run whose p99 of writes is too high, however fast its remaining writes would be.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("more than 1 % of the writes are too slow")]
 pub(crate) struct TooSlow;
-
-impl fmt::Display for TooSlow {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("more than 1 % of the writes are too slow")
-    }
-}
-
-impl Error for TooSlow {}
 
 pub(super) struct Tail {
     p99_max: Duration,

@@ -4,14 +4,11 @@
 //! Its builds share the workspace's target directory, which has most external crates compiled
 //! already.
 
-use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
-use std::thread;
 use std::time::UNIX_EPOCH;
 
-use harness::process::KillOnDrop;
+use harness::process::{KillOnDrop, lines_of};
 use harness::server::{Member, Server, free_port};
 use toml::Table;
 
@@ -118,13 +115,8 @@ fn run_client_on_server(dir: &Path) -> Result {
         [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
     let mut server = example(dir, "server");
     server.args([&client_url, &peer_url]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut server = KillOnDrop(server.spawn().map_err(|err| format!("example-server: {err}"))?);
-    let stdout = BufReader::new(server.0.stdout.take().expect("it is piped"));
-    let (sender, lines) = mpsc::channel();
-    thread::spawn(move || {
-        stdout.lines().map_while(io::Result::ok).try_for_each(|line| sender.send(line))
-    });
-    let line = lines.recv_timeout(TIMEOUT);
+    let mut server = KillOnDrop::spawn(&mut server)?;
+    let line = lines_of(server.0.stdout.take().expect("it is piped")).recv_timeout(TIMEOUT);
     let line = line.map_err(|err| format!("example-server has printed no line: {err}"))?;
     expect_text(&line, "serving")?;
     expect_text(&output(example(dir, "client").arg(client_url))?, "2 seats without an owner")

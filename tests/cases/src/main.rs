@@ -81,9 +81,7 @@ fn run(options: Options) -> Result<bool, String> {
     for (name, result) in run_parallel(&cases, workers, run_and_time) {
         outcome.case(&name, result);
     }
-    outcome.print_skipped();
-    outcome.print_total("cases", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("cases", started_at))
 }
 
 /// Returns the cases with these names, or all if there are no names.

@@ -128,8 +128,7 @@ impl ClientConfig {
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(work)
+    harness::runtime().expect("a runtime").block_on(work)
 }
 
 /// Writes numbered keys through the client service, and repeats each until it is acknowledged.

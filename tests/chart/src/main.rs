@@ -89,8 +89,7 @@ fn run(options: &Options) -> Result<bool> {
         Ok(()) => run_scenarios(options, &mut outcome)?,
         Err(reason) => println!("skipped: the chart on Kubernetes, since {reason}"),
     }
-    outcome.print_total("chart", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("chart", started_at))
 }
 
 fn run_scenarios(options: &Options, outcome: &mut Outcome) -> Result {

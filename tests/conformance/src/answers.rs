@@ -103,17 +103,11 @@ fn compare(
         let result = match got {
             Some(got) if got == want => Ok(()),
             _ if is_known(exceptions, &case) => continue,
-            Some(got) => {
-                Err(format!("\n    etcd: {}\n    ours: {}", truncate(want), truncate(got)))
-            }
-            None => Err(format!("\n    etcd: {}\n    ours: nothing", truncate(want))),
+            Some(got) => Err(format!("\n    etcd: {want:.700}\n    ours: {got:.700}")),
+            None => Err(format!("\n    etcd: {want:.700}\n    ours: nothing")),
         };
         outcome.case(&format!("{part} {case}"), result);
     }
-}
-
-fn truncate(response: &str) -> String {
-    response.chars().take(700).collect()
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@
 pub(super) mod s3;
 mod workload;
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use harness::process::{self, KillOnDrop};
+use harness::process::{self, LogFile, Process};
 use harness::server::{Member, Server};
 use harness::{Cluster, Outcome, run_parallel, wait_for};
 use serde_json::Value;
@@ -139,12 +139,11 @@ impl Fixture<'_> {
         tool
     }
 
-    fn start_follower(&self) -> Result<KillOnDrop> {
-        let log = File::options().create(true).append(true).open(self.dir.join("follower.log"))?;
+    fn start_follower(&self) -> Result<Process<LogFile>, String> {
         let endpoints = self.members.each_ref().map(Member::endpoint).join(",");
         let mut command = self.backup("follow");
         command.args(["--endpoints", &endpoints]).args(self.plan.follower_flags.split(' '));
-        Ok(KillOnDrop::spawn(command.stderr(log))?)
+        Process::spawn_to(&self.dir.join("follower.log"), &mut command)
     }
 
     fn wait_for_backup(&self) -> Result {

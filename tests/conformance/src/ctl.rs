@@ -17,8 +17,8 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::process::{self, KillOnDrop, Signal};
-use harness::server::{Member, Server, log_to};
+use harness::process::{self, Process, Signal};
+use harness::server::{Member, Server};
 use harness::{Outcome, Wait};
 
 use super::Setup;
@@ -208,7 +208,7 @@ fn mirror(
         thread::sleep(Duration::from_millis(20));
     }
     process::signal(&child, Signal::TERM)?;
-    let output = process::finish(child, Vec::new(), limit)?;
+    let output = process::finish(child, limit)?;
     if !mirrored_keys.contains("last") {
         return Err(format!("{} {mirrored_keys}", String::from_utf8_lossy(&output.stderr)));
     }
@@ -235,23 +235,18 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
         entries.any(|entry| entry.file_name().to_string_lossy().starts_with("old.db.tmp-"))
     };
     fs::write(&file, "old").map_err(text)?;
-    let log = work.join("old.db.log");
-    fs::write(&log, "").map_err(text)?;
     let mut save = Command::new(etcdctl);
     save.args(["--endpoints", &start_stalling_proxy(&server.endpoint())?, "snapshot", "save"]);
-    let mut child = KillOnDrop::spawn(log_to(&log, save.arg(&file))?)?;
-    Wait::new(Duration::from_secs(120)).until("etcdctl to fetch the snapshot", || {
-        let log = fs::read_to_string(&log).map_err(text)?;
-        if log.contains("fetching snapshot") { Ok(()) } else { Err(log) }
-    })?;
+    let mut save = Process::spawn_to(&work.join("old.db.log"), save.arg(&file))?;
+    Wait::new(Duration::from_secs(120))
+        .until("etcdctl to fetch the snapshot", || save.has_logged("fetching snapshot"))?;
     if !has_part() {
         return Err("there is no partial file".to_owned());
     }
-    process::signal(&child.0, Signal::INT)?;
-    let code =
-        process::wait_within(&mut child.0, Duration::from_secs(20), Duration::from_millis(2))?;
-    if code != Some(5) {
-        return Err(format!("exit {code:?} and not 5"));
+    save.signal(Signal::INT)?;
+    let code = save.wait(Duration::from_secs(20))?;
+    if code != 5 {
+        return Err(format!("exit {code} and not 5"));
     }
     if has_part() || fs::read_to_string(&file).map_err(text)? != "old" {
         return Err("the part stayed, or the old file went".to_owned());

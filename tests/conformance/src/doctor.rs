@@ -67,7 +67,7 @@ pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
         let dir = setup.work.join(format!("{name}-{server}"));
         let mut fixture = Fixture::new(server, binary, &previous, &etcdctl, dir);
         let result = scenario(&mut fixture);
-        (format!("doctor {name}, {server}"), fixture.finish(), result)
+        (format!("doctor {name}, {server}"), fixture.passed, result)
     });
     for (title, cases, result) in results {
         outcome.passed += cases;

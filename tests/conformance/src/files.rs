@@ -17,7 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use harness::process;
-use harness::server::{Member, Server};
+use harness::server::{Member, Server, restore_as};
 use harness::tools::Tools;
 use harness::{Outcome, run_parallel};
 
@@ -200,11 +200,8 @@ impl Fixture<'_> {
         let member = server.member.clone();
         let before = lines(record);
         thread::scope(|scope| {
-            let options = [options, &["-for", "20s"]].concat();
-            let endpoint = server.endpoint();
-            let this = &*self;
-            let path = record;
-            let load = scope.spawn(move || this.writer_at(&endpoint, "load", path, &options));
+            let mut writer = self.tools.writer("load", &server.endpoint(), record);
+            let load = scope.spawn(move || finish(writer.args(options).args(["-for", "20s"])));
             let deadline = Instant::now() + Duration::from_secs(20);
             let mut compacted = false;
             while lines(record) < before + 2000 && Instant::now() < deadline {
@@ -253,13 +250,11 @@ impl Fixture<'_> {
             // The restored member is not a copy of the same member, because its IDs come from new
             // URLs.
             let restored = Member::new(dir.join("restored"));
-            let peer = format!("http://127.0.0.1:{}", restored.peer_port);
             let mut restore = Command::new(self.tools.bin("etcdutl"));
-            restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&restored.dir);
-            restore.args(["--name", "n1", "--initial-cluster", &format!("n1={peer}")]);
-            restore.args(["--initial-cluster-token", "conformance"]);
-            restore.args(["--initial-advertise-peer-urls", &peer]);
-            let outcome = finish(&mut restore);
+            restore
+                .args(["snapshot", "restore", "--initial-cluster-token", "conformance"])
+                .arg(&file);
+            let outcome = finish(restore_as(&mut restore, &restored, [&restored]));
             self.case(&format!("{name}: etcdutl restores the snapshot"), outcome.map(drop));
             let server = Server::start(to, &restored, FLAGS)?;
             self.expect_equal(&format!("{name}: content"), &self.hash(&server)?, &before);
@@ -377,19 +372,7 @@ impl Fixture<'_> {
         record: &Path,
         options: &[&str],
     ) -> Result<String, String> {
-        self.writer_at(&server.endpoint(), verb, record, options)
-    }
-
-    fn writer_at(
-        &self,
-        endpoint: &str,
-        verb: &str,
-        record: &Path,
-        options: &[&str],
-    ) -> Result<String, String> {
-        let mut command = Command::new(self.tools.bin("writer"));
-        command.args([verb, "-endpoint", endpoint, "-record"]).arg(record).args(options);
-        finish(&mut command)
+        finish(self.tools.writer(verb, &server.endpoint(), record).args(options))
     }
 
     fn check_db(&self, dir: &Path) -> Result<String, String> {
@@ -410,8 +393,7 @@ fn abbreviate(text: &str) -> String {
 }
 
 fn finish(command: &mut Command) -> Result<String, String> {
-    let name = format!("{command:?}");
-    process::run(command, b"", Duration::from_secs(60))?.success(&name)
+    process::succeed(command, Duration::from_secs(60))
 }
 
 fn lines(path: &Path) -> usize {

@@ -13,6 +13,7 @@ use harness::server::{Member, Server};
 use harness::{Outcome, wait_for};
 
 use super::Setup;
+use super::scenario::ensure;
 
 /// How long a response may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -77,14 +78,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         for (case, (want, got)) in cases.iter().zip(expected.iter().zip(&actual)) {
             let name = format!("gateway.txt:{}: {}", case.line, case.name);
             let want = &normalise_deadline_error(want);
-            if want == got {
-                outcome.case(&name, Ok(()));
-            } else {
-                let want = truncate(want);
-                let got = truncate(got);
-                let result = Err(format!("differs\n    etcd: {want}\n    ours: {got}"));
-                outcome.case(&name, result);
-            }
+            let difference = || format!("differs\n    etcd: {want:.1500}\n    ours: {got:.1500}");
+            outcome.case(&name, ensure(want == got, difference));
         }
     }
     Ok(())
@@ -97,10 +92,6 @@ fn normalise_deadline_error(etcd_response: &str) -> String {
         r#"{"code":4,"message":"stream terminated by RST_STREAM with error code: CANCEL"}"#,
         r#"{"code":4,"message":"context deadline exceeded"}"#,
     )
-}
-
-fn truncate(response: &str) -> String {
-    response.chars().take(1500).collect()
 }
 
 fn run_cases(

@@ -170,9 +170,7 @@ fn run(options: Options) -> Result<bool, String> {
         }
         Err(_) => println!("no tools, no conformance run"),
     }
-    outcome.print_skipped();
-    outcome.print_total("conformance", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("conformance", started_at))
 }
 
 /// Each part, with the name of its group.

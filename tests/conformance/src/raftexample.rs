@@ -8,8 +8,8 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
-use harness::process::{KillOnDrop, last_lines};
-use harness::server::{free_port, log_to};
+use harness::process::{LogFile, Process};
+use harness::server::free_port;
 use harness::{Outcome, wait_for};
 
 use super::Setup;
@@ -73,7 +73,7 @@ impl<'a> Cluster<'a> {
         let mut command = Command::new(binary);
         command.args(["--id", &(index + 1).to_string(), "--cluster", &urls.join(",")]);
         command.args(["--port", &port.to_string()]).current_dir(&self.dir);
-        Ok(Member { _child: KillOnDrop::spawn(log_to(&log, &mut command)?)?, port, log })
+        Ok(Member { process: Process::spawn_to(&log, &mut command)?, port })
     }
 
     fn start_all(&self, kinds: [Kind; 3]) -> Result<Vec<Member>, String> {
@@ -114,8 +114,7 @@ impl<'a> Cluster<'a> {
             }
             members[0].fill(round * PIPELINED_PUTS..(round + 1) * PIPELINED_PUTS)?;
             wait_for_replication(&members.iter().collect::<Vec<_>>(), &format!("round-{round}"))?;
-            let log = fs::read_to_string(&members[0].log).map_err(|e| e.to_string())?;
-            if log.matches("compacted log at index").count() >= 2 {
+            if members[0].process.log().matches("compacted log at index").count() >= 2 {
                 break;
             }
         }
@@ -159,9 +158,8 @@ impl<'a> Cluster<'a> {
 
 /// A running member.
 struct Member {
-    _child: KillOnDrop,
+    process: Process<LogFile>,
     port: u16,
-    log: PathBuf,
 }
 
 impl Member {
@@ -193,10 +191,8 @@ impl Member {
     }
 
     fn until<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> Result<T, String> {
-        wait_for(TIMEOUT, Duration::from_millis(5), poll).ok_or_else(|| {
-            let log = fs::read_to_string(&self.log).unwrap_or_default();
-            format!("{what}: not in time; {}", last_lines(&log, 3))
-        })
+        wait_for(TIMEOUT, Duration::from_millis(5), poll)
+            .ok_or_else(|| format!("{what}: not in time; {}", self.process.log_tail()))
     }
 
     /// Puts keys without waiting for responses in between.

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use harness::process::{self, KillOnDrop, Signal};
-use harness::server::{Member, free_port, http_get, initial_cluster, log_to};
+use harness::process::{self, LogFile, Process, Signal};
+use harness::server::{Member, free_port, http_get, initial_cluster};
 use harness::{Outcome, Wait, run_both};
 
 use super::{Setup, exceptions};
@@ -86,7 +86,7 @@ struct Scenario<'a> {
 /// A program that runs under strace.
 struct Traced {
     name: &'static str,
-    child: KillOnDrop,
+    process: Process<LogFile>,
     trace: PathBuf,
 }
 
@@ -199,8 +199,8 @@ impl Scenario<'_> {
         command.args(["env", "--default-signal", "sh", "-c"]);
         command.arg(format!("ulimit -c 0; ulimit -Sn 500; {}", self.parent.script));
         command.arg("sh").arg(binary).args(arguments.split(' ')).current_dir(&self.dir);
-        let child = KillOnDrop::spawn(log_to(&trace.with_extension("output"), &mut command)?)?;
-        Ok(Traced { name, child, trace })
+        let process = Process::spawn_to(&trace.with_extension("output"), &mut command)?;
+        Ok(Traced { name, process, trace })
     }
 
     /// Runs a program, which must succeed.
@@ -208,17 +208,14 @@ impl Scenario<'_> {
         let mut program = self.start(name, binary, arguments)?;
         match self.wait(&mut program)? {
             0 => Ok(()),
-            code => {
-                let output = read(&program.trace.with_extension("output"));
-                Err(format!("{name} exits with {code}: {}", process::last_lines(&output, 3)))
-            }
+            code => Err(format!("{name} exits with {code}: {}", program.process.log_tail())),
         }
     }
 
     /// Looks at a running program, and ends it with a signal.
     fn stop(&mut self, mut program: Traced) -> Result<(), String> {
-        self.add(program.name, facts::of_process(program.child.0.id()));
-        process::signal(&program.child.0, self.parent.signal)?;
+        self.add(program.name, facts::of_process(program.process.pid()));
+        program.process.signal(self.parent.signal)?;
         let code = self.wait(&mut program)?;
         let signal = self.parent.signal.as_raw();
         self.add(program.name, [format!("ends with {code} after signal {signal}")]);
@@ -227,9 +224,9 @@ impl Scenario<'_> {
 
     /// Waits for the exit code of a program, and reads its trace.
     fn wait(&mut self, program: &mut Traced) -> Result<i32, String> {
-        let code = process::wait_within(&mut program.child.0, TIMEOUT, Duration::from_millis(5))?;
+        let code = program.process.wait(TIMEOUT);
         self.add(program.name, facts::of_trace(&read(&program.trace), &self.ports));
-        code.ok_or_else(|| format!("{} does not end", program.name))
+        code.map_err(|_| format!("{} does not end", program.name))
     }
 
     /// Repeats a command of etcdctl, without a trace, until it prints `text`.

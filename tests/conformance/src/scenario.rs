@@ -9,7 +9,6 @@ use std::time::Instant;
 
 use harness::Wait;
 use harness::process::KillOnDrop;
-use harness::server::{Member, initial_cluster};
 
 use crate::Setup;
 
@@ -146,17 +145,6 @@ impl Writers {
         self.wait
             .until("writes", || ensure(count() >= target, || format!("{} of {target}", count())))
     }
-}
-
-/// Gives a command of etcdutl the flags with which it restores the directory of one of `members`.
-pub(crate) fn restore_as<'c, 'm>(
-    restore: &'c mut Command,
-    member: &Member,
-    members: impl IntoIterator<Item = &'m Member>,
-) -> &'c mut Command {
-    restore.args(["--name", &member.name, "--initial-cluster", &initial_cluster(members)]);
-    restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
-    restore.arg("--data-dir").arg(&member.dir)
 }
 
 pub(crate) fn ensure(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {

@@ -18,7 +18,6 @@ use fastrand::Rng;
 use harness::Outcome;
 use harness::server::{Member, Server};
 use serde_json::Value;
-use tokio::runtime::Builder;
 
 use super::Setup;
 use encoder::{Encoding, Variant};
@@ -165,7 +164,7 @@ fn send_all(setup: &Setup<'_>, samples: &mut [Sample]) -> Result<(), String> {
     server.wait_version(&format!("{}.0", api::API_VERSION))?;
     let authenticate_count =
         samples.iter().take_while(|sample| sample.rpc == Rpc::Authenticate).count();
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+    let runtime = harness::runtime()?;
     let sent: Result<(), String> = runtime.block_on(async {
         let mut session = Session::open(member.endpoint()).await?;
         session.enable_auth().await?;

@@ -14,11 +14,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::process::{self, Output};
-use harness::server::{Member, Server};
+use harness::server::{Member, Server, restore_as};
 use harness::{Cluster, Outcome};
 
 use super::Setup;
-use super::scenario::restore_as;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Defines the command of `utl.txt`.
@@ -87,9 +86,7 @@ fn write_files(setup: &Setup<'_>, server: &Path, files: &Path) -> Result<(), Str
 }
 
 fn writer(setup: &Setup<'_>, verb: &str, server: &Server, files: &Path) -> Command {
-    let mut writer = Command::new(setup.tools.bin("writer"));
-    writer.args([verb, "-endpoint", &server.endpoint(), "-record"]).arg(files.join("record"));
-    writer
+    setup.tools.writer(verb, &server.endpoint(), &files.join("record"))
 }
 
 /// Runs the lines in a shell, in a new copy of the files. `functions` defines their commands, and

@@ -53,8 +53,7 @@ pub(crate) const LOADS: [Load; 5] = [
 impl Load {
     /// Starts a member, fills it, and sends the load.
     pub(crate) fn run(&self) -> Result<(), String> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.and_then(|runtime| runtime.block_on(self.send())).map_err(|e| e.to_string())
+        harness::runtime()?.block_on(self.send()).map_err(|e| e.to_string())
     }
 
     /// Quotas with all three limits, none of which is reached.

@@ -80,9 +80,7 @@ fn run(task: Task) -> Result<bool, String> {
             let measured = measure()?;
             limits.check(&measured, &mut outcome);
             outcome.case("1,000 quotas add at most 7 % to a put", check_quota_overhead(&measured));
-            outcome.print_skipped();
-            outcome.print_total("cost", started_at);
-            Ok(outcome.success())
+            Ok(outcome.finish("cost", started_at))
         }
     }
 }

@@ -8,14 +8,13 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use harness::Cluster;
 use harness::burst::{Client, Request};
-use harness::server::Member;
+use harness::server::{Member, write_wrapper};
 
 use crate::limits::Count;
 
@@ -159,11 +158,7 @@ fn wake_ups(cluster: &Cluster) -> Result<u64> {
 fn traced(binary: &Path, dir: &Path) -> Result<PathBuf> {
     std::os::unix::fs::symlink(binary, dir.join("server"))?;
     let path = dir.join("traced.sh");
-    let script = r#"#!/bin/sh
-exec strace -D -f -qq -yy -s 0 -o "${0%/*}/$$.calls" "${0%/*}/server" "$@"
-"#;
-    fs::write(&path, script)?;
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+    write_wrapper(&path, r#"strace -D -f -qq -yy -s 0 -o "${0%/*}/$$.calls" "${0%/*}/server""#)?;
     Ok(path)
 }
 

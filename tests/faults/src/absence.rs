@@ -9,12 +9,12 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use api::service::Rpc;
 use harness::Cluster;
-use harness::grpc::Channel;
+use harness::grpc::{Channel, put_request};
 use harness::process::Signal;
 use harness::server::Member;
 
 use super::cluster::{TIMEOUT, WAIT};
-use super::flood::{MEMORY_MIB, call, connect, put, track_peak_memory, write};
+use super::flood::{MEMORY_MIB, call, connect, track_peak_memory, write};
 
 const QUOTA: i64 = 32 << 20;
 /// Each round fills four fifths of the quota, and ends with a compaction.
@@ -117,7 +117,8 @@ async fn write_history(live_members: &[Channel; 2], absence: Absence) -> Result<
     }
     for _ in 0..ROUNDS {
         for number in 0..PUTS {
-            write(&live_members[0], &put((number % KEYS).to_string(), VALUE_BYTES)).await?;
+            write(&live_members[0], &put_request(&(number % KEYS).to_string(), VALUE_BYTES))
+                .await?;
         }
         compact(&live_members[0]).await?;
     }
@@ -127,7 +128,7 @@ async fn write_history(live_members: &[Channel; 2], absence: Absence) -> Result<
 async fn raise_and_clear_alarm(live_members: &[Channel; 2]) -> Result<(), String> {
     let leader = &live_members[0];
     let mut written = 0;
-    while write(leader, &put("large".to_owned(), VALUE_BYTES)).await.is_ok() {
+    while write(leader, &put_request("large", VALUE_BYTES)).await.is_ok() {
         written += VALUE_BYTES;
         if written > 10 * QUOTA as usize {
             return Err("ten times the quota was written without a failure".to_owned());
@@ -159,7 +160,7 @@ async fn write_until_served(
     leader: &Channel,
     absent: usize,
 ) -> Result<(), String> {
-    let request = put("small".to_owned(), 1);
+    let request = put_request("small", 1);
     let write_steadily = async {
         loop {
             if let Err(reason) = write(leader, &request).await {
@@ -188,6 +189,5 @@ async fn compact(channel: &Channel) -> Result<(), String> {
 }
 
 async fn database_size(channel: &Channel) -> Result<i64, String> {
-    let request = pb::StatusRequest::default();
-    Ok(call::<pb::StatusResponse>(channel, Rpc::MaintenanceStatus, &request).await?.db_size)
+    Ok(call::<pb::StatusResponse>(channel, Rpc::MaintenanceStatus, &()).await?.db_size)
 }

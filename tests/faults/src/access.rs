@@ -1,6 +1,5 @@
 //! How members and clients of a scenario connect: in plain text, over TLS, or over TLS with RBAC.
 
-use std::fmt;
 use std::path::Path;
 
 use api::authpb;
@@ -37,16 +36,6 @@ impl Security {
 pub(super) struct Access {
     secure: Option<(Certificates, TlsConnector)>,
     has_users: bool,
-}
-
-impl fmt::Debug for Access {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let certificates = self.secure.as_ref().map(|(certificates, _)| certificates.folder());
-        out.debug_struct("Access")
-            .field("certificates", &certificates)
-            .field("has_users", &self.has_users)
-            .finish()
-    }
 }
 
 impl Access {
@@ -108,22 +97,18 @@ pub(super) async fn create_users(channel: &Channel) -> Result<(), Failure> {
     let path = |method: &str| format!("/etcdserverpb.Auth/{method}");
     for [name, password] in [ROOT, WRITER] {
         let role = pb::AuthRoleAddRequest { name: name.to_owned() };
-        let _: pb::AuthRoleAddResponse = channel.unary(&path("RoleAdd"), &role).await?;
+        channel.unary::<()>(&path("RoleAdd"), &role).await?;
         let user = pb::AuthUserAddRequest {
             name: name.to_owned(),
             password: password.to_owned(),
             ..pb::AuthUserAddRequest::default()
         };
-        let _: pb::AuthUserAddResponse = channel.unary(&path("UserAdd"), &user).await?;
+        channel.unary::<()>(&path("UserAdd"), &user).await?;
         let grant = pb::AuthUserGrantRoleRequest { user: name.to_owned(), role: name.to_owned() };
-        let _: pb::AuthUserGrantRoleResponse =
-            channel.unary(&path("UserGrantRole"), &grant).await?;
+        channel.unary::<()>(&path("UserGrantRole"), &grant).await?;
     }
     let grant =
         pb::AuthRoleGrantPermissionRequest { name: WRITER[0].to_owned(), perm: Some(everything) };
-    let _: pb::AuthRoleGrantPermissionResponse =
-        channel.unary(&path("RoleGrantPermission"), &grant).await?;
-    let enable = pb::AuthEnableRequest::default();
-    let _: pb::AuthEnableResponse = channel.unary(&path("AuthEnable"), &enable).await?;
-    Ok(())
+    channel.unary::<()>(&path("RoleGrantPermission"), &grant).await?;
+    channel.unary(&path("AuthEnable"), &()).await
 }

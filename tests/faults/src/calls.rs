@@ -3,6 +3,7 @@
 
 use api::etcdserverpb as pb;
 use api::mvccpb;
+use api::range::prefix_end;
 use bytes::Bytes;
 use harness::grpc::{Channel, Failure};
 use pb::request_op::Request;
@@ -172,20 +173,13 @@ fn get_op(key: &str) -> Request {
 
 fn range(keys: &Keys, at: Option<i64>, is_linearizable: bool) -> pb::RangeRequest {
     let (key, range_end) = match keys {
-        Keys::One(key) => (key.clone().into_bytes(), Vec::new()),
-        Keys::Prefix(prefix) if prefix.is_empty() => (vec![0], vec![0]),
-        Keys::Prefix(prefix) => {
-            let mut end = prefix.clone().into_bytes();
-            // No key here ends with the highest byte, so this can't overflow.
-            if let Some(last) = end.last_mut() {
-                *last += 1;
-            }
-            (prefix.clone().into_bytes(), end)
-        }
+        Keys::One(key) => (key.as_str(), Bytes::new()),
+        Keys::Prefix(prefix) if prefix.is_empty() => ("\0", "\0".into()),
+        Keys::Prefix(prefix) => (prefix.as_str(), prefix_end(prefix.as_bytes())),
     };
     pb::RangeRequest {
-        key: key.into(),
-        range_end: range_end.into(),
+        key: key.to_owned().into(),
+        range_end,
         revision: at.unwrap_or_default(),
         serializable: !is_linearizable,
         ..pb::RangeRequest::default()

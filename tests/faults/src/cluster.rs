@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use harness::grpc::{Address, Channel};
+use harness::grpc::{self, Address, Channel};
 use harness::network::Network;
-use harness::process::{Signal, signal_id};
-use harness::server::{Member, Server};
+use harness::process::Signal;
+use harness::server::Member;
 use harness::{Cluster, Wait};
-use tokio::time::timeout;
 
 use super::access::{self, Access};
 
@@ -23,7 +22,6 @@ pub(super) const WAIT: Wait = Wait::new(TIMEOUT).every(POLL_INTERVAL);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cluster, and what can be done to it.
-#[derive(Debug)]
 pub(super) struct FaultyCluster {
     /// With proxies, a member's peer port is that of its proxy.
     processes: Cluster,
@@ -78,7 +76,7 @@ impl FaultyCluster {
     }
 
     pub(super) fn pid(&self, member: usize) -> Option<u32> {
-        self.processes.try_server(member).ok().map(Server::pid)
+        self.processes.try_server(member).ok().map(|server| server.pid())
     }
 
     /// Runs the server of a member through `wrapper` from now on. The wrapper must replace itself
@@ -171,10 +169,8 @@ impl FaultyCluster {
     }
 
     fn signal(&self, member: usize, signal: Signal) {
-        if let Some(pid) = self.pid(member) {
-            // The process may have just exited.
-            let _ = signal_id(pid, signal);
-        }
+        // The member may be down, or have just exited.
+        let _ = self.processes.try_server(member).and_then(|server| server.signal(signal));
     }
 
     /// The log of a member.
@@ -184,8 +180,7 @@ impl FaultyCluster {
     }
 
     pub(super) async fn status(&self, member: usize) -> Result<pb::StatusResponse, String> {
-        self.call_as_root(member, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default())
-            .await
+        self.call_as_root(member, "Maintenance/Status", &()).await
     }
 
     /// Makes the users, if the scenario has any.
@@ -195,25 +190,20 @@ impl FaultyCluster {
         }
         self.leader(&self.members()).await?;
         let address = self.access.operator(self.processes.endpoint(0));
-        let channel = Channel::connect_to(&address).await.map_err(|e| e.to_string())?;
+        let channel = Channel::connect_to(&address).await?;
         access::create_users(&channel).await.map_err(|e| format!("no users: {e}"))
     }
 
-    /// Makes a call to a member, as a user who may do anything.
-    pub(super) async fn call_as_root<Q: prost::Message, A: prost::Message + Default>(
+    /// Calls a method such as `KV/Range` at a member, as a user who may do anything.
+    pub(super) async fn call_as_root<A: prost::Message + Default>(
         &self,
         member: usize,
-        path: &str,
-        request: &Q,
+        method: &str,
+        request: &impl prost::Message,
     ) -> Result<A, String> {
-        let rpc = async {
-            let address = self.access.operator(self.processes.endpoint(member));
-            let channel = Channel::connect_to(&address).await?;
-            channel.unary(path, request).await
-        };
-        let response = timeout(CALL_TIMEOUT, rpc).await;
-        let response = response.map_err(|_| "no answer in time".to_owned())?;
-        response.map_err(|failure| format!("{path}: {failure}"))
+        let address = self.access.operator(self.processes.endpoint(member));
+        let response = grpc::call(address, method, request, CALL_TIMEOUT).await;
+        response.ok_or("no answer in time")?.map_err(|why| format!("/etcdserverpb.{method}: {why}"))
     }
 
     /// The leader, once all members in `among` agree on it and it is one of them.
@@ -232,13 +222,5 @@ impl FaultyCluster {
             ids.iter().all(|(_, leader, term)| (*leader, *term) == (ids[0].1, ids[0].2));
         let leader = ids.iter().position(|(id, leader, _)| all_agree && id == leader);
         leader.map(|index| among[index]).ok_or_else(|| format!("{ids:x?}"))
-    }
-}
-
-impl Drop for FaultyCluster {
-    fn drop(&mut self) {
-        for member in self.members() {
-            self.kill(member);
-        }
     }
 }

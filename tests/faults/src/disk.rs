@@ -1,15 +1,13 @@
 //! Fills the disk of a member, which gets a small file system of its own for that.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
 use harness::process::{self, KillOnDrop};
+use harness::server::write_wrapper;
 
 /// The size of the small file system: enough for two WAL segments, and little else.
 const MEGABYTES: u32 = 160;
@@ -59,34 +57,19 @@ impl SmallDisk {
             "mount -t tmpfs -o size={MEGABYTES}m none '{}' && echo mounted && read -r _",
             dir.display()
         );
-        let mut mount_holder = Command::new("unshare")
-            .args(namespace.unshare)
-            .args(["--mount", "sh", "-c", &script])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .map_err(|e| format!("cannot run unshare: {e}"))?;
-        let stdout = mount_holder.stdout.take().ok_or("no stdout")?;
-        let (sender, lines) = mpsc::channel();
-        thread::spawn(move || {
-            BufReader::new(stdout).lines().try_for_each(|line| sender.send(line))
-        });
-        let wrapper = dir.with_extension("sh");
-        let enter = format!(
-            "nsenter {} --mount --target {}",
-            namespace.nsenter.join(" "),
-            mount_holder.id()
-        );
-        let text = format!("#!/bin/sh\nexec {enter} -- '{}' \"$@\"\n", binary.display());
-        let disk = Self { mount_holder: KillOnDrop(mount_holder), dir: dir.to_owned(), wrapper };
-        if !matches!(lines.recv_timeout(COMMAND_TIMEOUT), Ok(Ok(line)) if line == "mounted") {
+        let mut unshare = Command::new("unshare");
+        unshare.args(namespace.unshare).args(["--mount", "sh", "-c", &script]);
+        unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut mount_holder = KillOnDrop::spawn(&mut unshare)?;
+        let lines = process::lines_of(mount_holder.0.stdout.take().ok_or("no stdout")?);
+        if lines.recv_timeout(COMMAND_TIMEOUT).as_deref() != Ok("mounted") {
             return Err("the small file system cannot be mounted".to_owned());
         }
-        let written = fs::write(&disk.wrapper, text)
-            .and_then(|()| fs::set_permissions(&disk.wrapper, fs::Permissions::from_mode(0o755)));
-        written.map_err(|e| format!("{}: {e}", disk.wrapper.display()))?;
-        Ok(disk)
+        let wrapper = dir.with_extension("sh");
+        let options = namespace.nsenter.join(" ");
+        let enter = format!("nsenter {options} --mount --target {}", mount_holder.0.id());
+        write_wrapper(&wrapper, &format!("{enter} -- '{}'", binary.display()))?;
+        Ok(Self { mount_holder, dir: dir.to_owned(), wrapper })
     }
 
     /// A path on the small file system, as seen from outside.

@@ -5,16 +5,17 @@
 //! out, because their leases must end and their calls give up early.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, io};
 
 use api::etcdserverpb as pb;
 use api::service::Rpc;
 use harness::Cluster;
-use harness::grpc::{Channel, lock_request};
+use harness::grpc::{Channel, frame, lock_request, put_request};
 use harness::injection::Injection;
 use harness::server::Member;
+use harness::usage::anonymous_memory;
 use pb::compare::{CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use prost::Message;
@@ -102,12 +103,13 @@ async fn run_flood(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, Strin
     for (member, id) in (0..MEMBERS).zip(1..) {
         let channel = connect(cluster, member).await?;
         grant(&channel, id, TTL).await?;
-        write(&channel, &pb::PutRequest { lease: id, ..put(format!("held/{id}"), 1) }).await?;
+        write(&channel, &pb::PutRequest { lease: id, ..put_request(&format!("held/{id}"), 1) })
+            .await?;
         keep_alives.spawn(keep_lease(channel, id));
     }
     let channel = connect(cluster, 0).await?;
     grant(&channel, FLOOD_LEASES[0], 10 * STALL).await?;
-    write(&channel, &put(READ_KEY.to_owned(), 4 << 10)).await?;
+    write(&channel, &put_request(READ_KEY, 4 << 10)).await?;
 
     let leader = cluster.leader()?;
     let [first, second] = [1, 2].map(|step| (leader + step) % MEMBERS);
@@ -155,7 +157,7 @@ async fn run_flood(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, Strin
             report("has logged no cause of a refusal");
         }
         let channel = connect(cluster, member).await?;
-        let request = put("afterwards".to_owned(), 1);
+        let request = put_request("afterwards", 1);
         let what = format!("a write through m{member} after the stall");
         let written = WAIT.until_async(&what, async || write(&channel, &request).await).await;
         violations.extend(written.err());
@@ -183,19 +185,13 @@ fn logs_rejection_cause(line: &str) -> bool {
 pub(super) async fn track_peak_memory(cluster: &Cluster, peaks: &mut [u64]) -> String {
     loop {
         for (server, peak) in cluster.servers().zip(peaks.iter_mut()) {
-            let Some(kib) = anonymous_kib(server.pid()) else {
+            let Ok(bytes) = anonymous_memory(server.pid()) else {
                 return format!("{} has ended: {}", server.member.name, server.log_tail());
             };
-            *peak = (*peak).max(kib >> 10);
+            *peak = (*peak).max(bytes as u64 >> 20);
         }
         sleep(INTERVAL).await;
     }
-}
-
-fn anonymous_kib(pid: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let size = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    size.trim().trim_end_matches(" kB").parse().ok()
 }
 
 /// Renews a lease until it is lost, and returns why. Like clientv3, it gives up after a TTL without
@@ -219,7 +215,7 @@ async fn keep_lease(channel: Channel, id: i64) -> String {
 
 /// Makes one small write at a time, and returns the different errors.
 async fn run_light_writer(channel: Channel, until: Instant) -> BTreeSet<String> {
-    let request = put("modest".to_owned(), 256);
+    let request = put_request("modest", 256);
     let mut errors = BTreeSet::new();
     while Instant::now() < until {
         let result = write(&channel, &request).await;
@@ -255,10 +251,6 @@ async fn grant(channel: &Channel, id: i64, ttl: Duration) -> Result<(), String> 
     call::<pb::LeaseGrantResponse>(channel, Rpc::LeaseGrant, &request).await.map(drop)
 }
 
-pub(super) fn put(key: String, bytes: usize) -> pb::PutRequest {
-    pb::PutRequest { key: key.into(), value: vec![b'v'; bytes].into(), ..Default::default() }
-}
-
 /// Sends calls to a member, on one connection after the other, until its task is ended.
 async fn flood(address: String) {
     let calls = round();
@@ -292,7 +284,7 @@ fn round() -> Vec<RawCall> {
     let get = pb::RangeRequest { key: READ_KEY.into(), ..Default::default() };
     let mut calls = Vec::new();
     for number in 0..10 {
-        calls.push(RawCall::new(Rpc::KvPut, &[put(format!("small/{number}"), 256)]));
+        calls.push(RawCall::new(Rpc::KvPut, &[put_request(&format!("small/{number}"), 256)]));
         calls.push(RawCall::new(Rpc::KvRange, std::slice::from_ref(&get)));
     }
     let large_read = pb::TxnRequest {
@@ -308,7 +300,7 @@ fn round() -> Vec<RawCall> {
     let keep_alives =
         FLOOD_LEASES.repeat(100).into_iter().map(|id| pb::LeaseKeepAliveRequest { id });
     calls.extend([
-        RawCall::new(Rpc::KvPut, &[put("large".to_owned(), 256 << 10)]),
+        RawCall::new(Rpc::KvPut, &[put_request("large", 256 << 10)]),
         RawCall::new(Rpc::KvTxn, &[lock_request("lock/", FLOOD_LEASES[0])]),
         RawCall::new(Rpc::KvTxn, &[large_read]),
         RawCall::new(Rpc::LeaseKeepAlive, &keep_alives.collect::<Vec<_>>()),
@@ -341,13 +333,7 @@ impl RawCall {
                 head.extend_from_slice(text.as_bytes());
             }
         }
-        let mut body = Vec::new();
-        for message in messages {
-            body.push(0);
-            body.extend((message.encoded_len() as u32).to_be_bytes());
-            body.extend(message.encode_to_vec());
-        }
-        Self { head, body }
+        Self { head, body: messages.iter().flat_map(frame).collect() }
     }
 
     fn add_frames(&self, stream: u32, output: &mut Vec<u8>) {

@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use harness::Cluster;
-use harness::process::KillOnDrop;
+use harness::process::{LogFile, Process};
 use harness::server::{Member, http_post};
 use serde_json::{Value, json};
 
@@ -52,8 +52,7 @@ pub(super) fn run(
         disks.push(disk);
     }
     let cluster = start_members(quorate, chart_flags, dir, &disks)?;
-    let backup = Backup { binary: &disks[VOTERS + 1].wrapper, dir: &dir.join("backup") };
-    let _follower = backup.follow(&cluster)?;
+    let backup = start_backup(&disks[VOTERS + 1].wrapper, &dir.join("backup"), &cluster)?;
     for id in 1..=LEASES {
         call(
             &cluster,
@@ -66,12 +65,12 @@ pub(super) fn run(
     keep_full(&cluster, &disks, time)?;
     disks.iter().try_for_each(SmallDisk::free)?;
 
-    let bases = backup.stored_bases();
+    let bases = stored_bases(&backup);
     for member in cluster.running() {
         WAIT.until("a put after space has returned", || put(&cluster, member, 0))?;
     }
     WAIT.until("another base in the backup", || {
-        put(&cluster, 0, 0).is_ok() && backup.stored_bases() > bases
+        put(&cluster, 0, 0).is_ok() && stored_bases(&backup) > bases
     })?;
     Ok(true)
 }
@@ -138,29 +137,16 @@ fn call(cluster: &Cluster, member: usize, path: &str, request: &Value) -> Result
     }
 }
 
-/// `etcdutl`, and the directory on its small disk.
-struct Backup<'a> {
-    binary: &'a Path,
-    dir: &'a Path,
+/// Starts the backup process with its store in `dir`, and waits for its first base snapshot.
+fn start_backup(etcdutl: &Path, dir: &Path, cluster: &Cluster) -> Result<Process<LogFile>, String> {
+    let mut follow = Command::new(etcdutl);
+    follow.args(["backup", "follow", "--flush-interval=1s", "--base-interval=5s"]);
+    follow.arg(format!("--endpoints={}", cluster.endpoints())).arg(dir.join("store"));
+    let backup = Process::spawn_to(&dir.with_extension("log"), &mut follow)?;
+    WAIT.until("a base in the backup", || stored_bases(&backup) > 0)?;
+    Ok(backup)
 }
 
-impl Backup<'_> {
-    /// Starts the backup process, and waits for its first base snapshot.
-    fn follow(&self, cluster: &Cluster) -> Result<KillOnDrop, String> {
-        let log = fs::File::create(self.dir.with_extension("log")).map_err(|e| e.to_string())?;
-        let follower = KillOnDrop::spawn(
-            Command::new(self.binary)
-                .args(["backup", "follow", "--flush-interval=1s", "--base-interval=5s"])
-                .arg(format!("--endpoints={}", cluster.endpoints()))
-                .arg(self.dir.join("store"))
-                .stderr(log),
-        )?;
-        WAIT.until("a base in the backup", || self.stored_bases() > 0)?;
-        Ok(follower)
-    }
-
-    fn stored_bases(&self) -> usize {
-        let log = fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default();
-        log.matches("stored a base").count()
-    }
+fn stored_bases(backup: &Process<LogFile>) -> usize {
+    backup.log().matches("stored a base").count()
 }

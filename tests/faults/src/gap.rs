@@ -2,11 +2,12 @@
 //! server.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use harness::grpc::Channel;
+use harness::grpc::{Channel, put_request};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 
@@ -91,17 +92,13 @@ async fn gap(cluster: &mut FaultyCluster) -> Result<f64, String> {
     let mut puts = JoinSet::new();
     let mut records = Vec::new();
     for survivor in survivors {
-        let channel = Channel::connect_to(&cluster.address(survivor)).await;
-        let channel = channel.map_err(|failure| failure.to_string())?;
+        let channel = Channel::connect_to(&cluster.address(survivor)).await?;
         let acknowledged = Arc::new(Mutex::new(Vec::new()));
         puts.spawn(put_forever(channel, Arc::clone(&acknowledged)));
         records.push(acknowledged);
     }
-    let read = |record: &Mutex<Vec<Instant>>| {
-        record.lock().map(|record| record.clone()).unwrap_or_default()
-    };
     let steady = |record: &Mutex<Vec<Instant>>, since: Instant| {
-        read(record).last().is_some_and(|last| *last > since + STABLE_PERIOD)
+        record.lock().last().is_some_and(|last| *last > since + STABLE_PERIOD)
     };
     let started_at = Instant::now();
     wait_for_puts(|| records.iter().all(|record| steady(record, started_at))).await?;
@@ -109,13 +106,12 @@ async fn gap(cluster: &mut FaultyCluster) -> Result<f64, String> {
     cluster.kill(leader);
     // Waits for the first acknowledged put, and for some after it.
     let has_recovered = |record: &Mutex<Vec<Instant>>| {
-        let after = read(record).into_iter().filter(|at| *at > killed_at + STABLE_PERIOD);
-        after.count() > 20
+        record.lock().iter().filter(|at| **at > killed_at + STABLE_PERIOD).count() > 20
     };
     wait_for_puts(|| records.iter().all(|record| has_recovered(record))).await?;
     puts.abort_all();
     let gaps = records.iter().map(|record| {
-        let mut times = read(record);
+        let mut times = record.lock().clone();
         times.sort_unstable();
         let later = times.windows(2).filter(|pair| pair[1] > killed_at);
         later.map(|pair| (pair[1] - pair[0]).as_secs_f64()).fold(0.0, f64::max)
@@ -138,16 +134,10 @@ async fn put_forever(channel: Channel, acknowledged: Arc<Mutex<Vec<Instant>>>) {
         let channel = Arc::clone(&channel);
         let acknowledged = Arc::clone(&acknowledged);
         puts.spawn(async move {
-            let request = pb::PutRequest {
-                key: "gap".into(),
-                value: "v".into(),
-                ..pb::PutRequest::default()
-            };
-            let call = channel.unary::<_, pb::PutResponse>("/etcdserverpb.KV/Put", &request);
-            if let Ok(Ok(_)) = timeout(PUT_TIMEOUT, call).await
-                && let Ok(mut acknowledged) = acknowledged.lock()
-            {
-                acknowledged.push(Instant::now());
+            let request = put_request("gap", 1);
+            let call = channel.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", &request);
+            if let Ok(Ok(_)) = timeout(PUT_TIMEOUT, call).await {
+                acknowledged.lock().push(Instant::now());
             }
         });
         // Removes the puts that have ended.

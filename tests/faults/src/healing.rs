@@ -96,10 +96,8 @@ impl Scenario {
     async fn overwrite_page(&mut self, member: usize) -> Result<(), String> {
         // This call returns when the file has all rows up to the revision in its response.
         WAIT.until_async("a file with a full page", async || {
-            let path = "/etcdserverpb.Maintenance/Hash";
-            let request = pb::HashRequest {};
             let response: pb::HashResponse =
-                self.cluster.call_as_root(member, path, &request).await.ok()?;
+                self.cluster.call_as_root(member, "Maintenance/Hash", &()).await.ok()?;
             (response.header?.revision >= PAGE_FILLED).then_some(())
         })
         .await?;
@@ -118,7 +116,7 @@ impl Scenario {
             pb::RangeRequest { key, range_end, revision: FIRST_REVISION, ..Default::default() };
         loop {
             let _: Result<pb::RangeResponse, _> =
-                self.cluster.call_as_root(member, "/etcdserverpb.KV/Range", &request).await;
+                self.cluster.call_as_root(member, "KV/Range", &request).await;
             sleep(5 * POLL_INTERVAL).await;
         }
     }
@@ -127,10 +125,9 @@ impl Scenario {
     /// original size. Returns its ID.
     async fn wait_for_voter(&self, member: usize, excluded_id: u64) -> Result<u64, String> {
         WAIT.until_async(&format!("m{member} as a voter"), async || {
-            let path = "/etcdserverpb.Cluster/MemberList";
             let request = pb::MemberListRequest { linearizable: true };
             let list: pb::MemberListResponse =
-                self.cluster.call_as_root(member, path, &request).await.ok()?;
+                self.cluster.call_as_root(member, "Cluster/MemberList", &request).await.ok()?;
             let is_complete = list.members.len() == self.cluster.members().len()
                 && list.members.iter().all(|entry| !entry.is_learner && entry.id != excluded_id);
             is_complete.then_some(list.header?.member_id)

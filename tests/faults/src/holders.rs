@@ -3,13 +3,14 @@
 //! Each client stays with its member, as one of etcd's library does while its stream is open. So it
 //! may be told that a lease is renewed by a leader that the others have replaced.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::{etcdserverpb as pb, v3lockpb};
 use bytes::Bytes;
 use harness::grpc::{Address, Channel};
+use parking_lot::Mutex;
 use prost::Message;
 use sim::rng::Rng;
 use tokio::task::JoinSet;
@@ -48,12 +49,6 @@ struct Shared {
     next_lease: AtomicI64,
 }
 
-impl Shared {
-    fn calls(&self) -> MutexGuard<'_, Vec<LeaseCall>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl LeaseHolders {
     /// Starts clients of the members at these addresses.
     pub(super) fn start(addresses: &[Address], record: &Arc<Recorder>, mut rng: Rng) -> Self {
@@ -78,7 +73,7 @@ impl LeaseHolders {
     /// Makes all clients abandon their leases. Returns the recorded calls.
     pub(super) async fn stop(&mut self) -> Vec<LeaseCall> {
         self.clients.shutdown().await;
-        self.shared.calls().clone()
+        self.shared.calls.lock().clone()
     }
 }
 
@@ -204,7 +199,7 @@ impl Client {
         };
         let channel = self.connect().await?;
         let number = {
-            let mut calls = self.shared.calls();
+            let mut calls = self.shared.calls.lock();
             calls.push(LeaseCall {
                 begin: self.shared.record.now(),
                 lease,
@@ -214,7 +209,8 @@ impl Client {
             calls.len() - 1
         };
         let response = self.call(&channel, path, request).await?;
-        self.shared.calls()[number].response = Some((self.shared.record.now(), ttl_of(&response)));
+        self.shared.calls.lock()[number].response =
+            Some((self.shared.record.now(), ttl_of(&response)));
         Some(response)
     }
 

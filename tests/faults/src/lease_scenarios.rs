@@ -29,10 +29,9 @@ impl Scenario {
     /// Sends ever longer transactions to the leader, until one takes longer to apply than a TTL.
     pub(super) async fn long_apply(&mut self) -> Result<(), String> {
         let address = self.cluster.address(self.leader().await?);
-        let channel = Channel::connect_to(&address).await.map_err(|e| e.to_string())?;
+        let channel = Channel::connect_to(&address).await?;
         let send = async |request: pb::TxnRequest| {
-            let response =
-                channel.unary::<_, pb::TxnResponse>("/etcdserverpb.KV/Txn", &request).await;
+            let response = channel.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &request).await;
             response.map(drop).map_err(|failure| format!("a transaction has failed: {failure}"))
         };
         send(transaction(0, COMPARED_KEYS)).await?;
@@ -64,8 +63,7 @@ impl Scenario {
             self.cluster.kill(member);
             self.wait_serving(&self.cluster.others(&[member])).await?;
             sleep(TTL).await;
-            self.cluster.start(member).await?;
-            self.wait_serving(&[member]).await?;
+            self.restart(member).await?;
         }
         Ok(())
     }
@@ -105,10 +103,8 @@ impl Scenario {
                 self.log_step(&format!("m{member} leads"));
                 return Ok(());
             }
-            let moved: Result<pb::MoveLeaderResponse, _> = self
-                .cluster
-                .call_as_root(leader, "/etcdserverpb.Maintenance/MoveLeader", &request)
-                .await;
+            let moved: Result<pb::MoveLeaderResponse, _> =
+                self.cluster.call_as_root(leader, "Maintenance/MoveLeader", &request).await;
             if Instant::now() > deadline {
                 return Err(format!("m{member} does not become the leader: {moved:?}"));
             }

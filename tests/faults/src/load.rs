@@ -1,11 +1,11 @@
 //! Clients that write and read through all members during the faults, and record every call.
 
 use std::sync::Arc;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use harness::grpc::{Address, Channel};
+use parking_lot::Mutex;
 use sim::rng::Rng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -95,10 +95,8 @@ impl Load {
     pub(super) async fn stop(mut self) -> (Vec<Call>, Vec<String>) {
         self.record.is_stopped.store(true, Ordering::Relaxed);
         while self.clients.join_next().await.is_some() {}
-        let calls = self.record.calls.lock().map(|mut all| std::mem::take(&mut *all));
-        let invalid_responses =
-            self.record.invalid_responses.lock().map(|mut all| std::mem::take(&mut *all));
-        (calls.unwrap_or_default(), invalid_responses.unwrap_or_default())
+        let calls = std::mem::take(&mut *self.record.calls.lock());
+        (calls, std::mem::take(&mut *self.record.invalid_responses.lock()))
     }
 }
 
@@ -150,17 +148,13 @@ impl Client {
                 (Call { begin, end: u64::MAX, operation, response: None }, false)
             }
             Ok(Outcome::Invalid(reason)) => {
-                if let Ok(mut invalid_responses) = self.record.invalid_responses.lock() {
-                    invalid_responses.push(format!("{reason}: {operation}"));
-                }
+                self.record.invalid_responses.lock().push(format!("{reason}: {operation}"));
                 return true;
             }
             // The member may be paused, so the connection is kept until it goes on.
             Err(_) => (Call { begin, end: u64::MAX, operation, response: None }, true),
         };
-        if let Ok(mut calls) = self.record.calls.lock() {
-            calls.push(call);
-        }
+        self.record.calls.lock().push(call);
         is_connected
     }
 

@@ -107,9 +107,7 @@ fn run(options: Options) -> Result<bool, String> {
     } else {
         run_all(&options, &mut outcome)?;
     }
-    outcome.print_skipped();
-    outcome.print_total("faults", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("faults", started_at))
 }
 
 fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
@@ -192,11 +190,7 @@ fn run_scenarios(
         let result = run_scenario(kind, quorate, &dir, options).and_then(|report| {
             let seconds = started_at.elapsed().as_secs_f64();
             println!("faults: {} {seconds:.0} s: {}", kind.name, summary(&report));
-            if report.check_result.violations.is_empty() {
-                Ok(())
-            } else {
-                Err(violations(&report))
-            }
+            check(&report)
         });
         if result.is_ok() && !options.keep {
             let _ = fs::remove_dir_all(&dir);
@@ -253,14 +247,12 @@ fn check_history_file(path: &Path) -> Result<(), String> {
     let check_result = judge::check_history(&history::CallHistory::parse(&text)?);
     let report = Report { check_result, revisions: 0 };
     println!("{}", summary(&report));
-    if report.check_result.violations.is_empty() { Ok(()) } else { Err(violations(&report)) }
+    check(&report)
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
     // With two threads, the proxies keep up even while the clients are busy.
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    runtime.map_err(|e| e.to_string())
+    harness::runtime_with(2)
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
@@ -377,8 +369,9 @@ fn summary(report: &Report) -> String {
     )
 }
 
-fn violations(report: &Report) -> String {
+fn check(report: &Report) -> Result<(), String> {
     const PRINTED_MAX: usize = 5;
     let all = &report.check_result.violations;
-    format!("{} breaches: {}", all.len(), all[..all.len().min(PRINTED_MAX)].join("\n  "))
+    let printed = all[..all.len().min(PRINTED_MAX)].join("\n  ");
+    if all.is_empty() { Ok(()) } else { Err(format!("{} breaches: {printed}", all.len())) }
 }

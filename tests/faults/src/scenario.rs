@@ -39,7 +39,6 @@ const WRITES_TO_SERVE: u64 = 30;
 const WATCHER_MOVE_INTERVAL: Duration = Duration::from_millis(700);
 
 /// A scenario that is running.
-#[derive(Debug)]
 pub(super) struct Scenario {
     pub(super) cluster: FaultyCluster,
     pub(super) load: Load,
@@ -214,11 +213,9 @@ fn changes(watcher: Option<&WatchHistory>, revision: i64) -> Vec<Change> {
 /// remain.
 async fn wait_for_expiry(cluster: &FaultyCluster) {
     let deadline = Instant::now() + TIMEOUT;
-    let request = pb::LeaseLeasesRequest::default();
     for member in cluster.members() {
         while Instant::now() < deadline {
-            let response =
-                cluster.call_as_root(member, "/etcdserverpb.Lease/LeaseLeases", &request).await;
+            let response = cluster.call_as_root(member, "Lease/LeaseLeases", &()).await;
             if response.is_ok_and(|response: pb::LeaseLeasesResponse| response.leases.is_empty()) {
                 break;
             }
@@ -251,8 +248,7 @@ async fn read_all(
     member: usize,
 ) -> Result<(i64, super::history::Reply), String> {
     let rpc = async {
-        let channel =
-            Channel::connect_to(&cluster.address(member)).await.map_err(|e| e.to_string())?;
+        let channel = Channel::connect_to(&cluster.address(member)).await?;
         match calls::call(&channel, &read_all_keys(), 0).await {
             calls::Outcome::Replied(revision, response) => Ok((revision, response)),
             calls::Outcome::Unknown(reason) | calls::Outcome::Invalid(reason) => Err(reason),
@@ -277,8 +273,8 @@ async fn check_hashes(cluster: &FaultyCluster, revision: i64) -> Result<(), Stri
     let mut hashes = Vec::new();
     for member in cluster.members() {
         let request = pb::HashKvRequest { revision };
-        let path = "/etcdserverpb.Maintenance/HashKV";
-        let response: pb::HashKvResponse = cluster.call_as_root(member, path, &request).await?;
+        let response: pb::HashKvResponse =
+            cluster.call_as_root(member, "Maintenance/HashKV", &request).await?;
         hashes.push((response.hash, response.compact_revision, response.hash_revision));
     }
     if hashes.iter().all(|hash| *hash == hashes[0]) {

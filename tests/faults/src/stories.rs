@@ -243,11 +243,8 @@ impl Kind {
 
 impl Scenario {
     async fn find(&self, role: Role) -> Result<usize, String> {
-        let leader = self.leader().await?;
-        Ok(match role {
-            Role::Leader => leader,
-            Role::Follower => self.cluster.others(&[leader])[0],
-        })
+        let (leader, follower) = self.leader_and_follower().await?;
+        Ok(if role == Role::Leader { leader } else { follower })
     }
 
     async fn kill(&mut self, role: Role) -> Result<(), String> {
@@ -264,7 +261,7 @@ impl Scenario {
     }
 
     /// Starts a member that is down, and waits until it serves.
-    async fn restart(&mut self, member: usize) -> Result<(), String> {
+    pub(super) async fn restart(&mut self, member: usize) -> Result<(), String> {
         self.cluster.start(member).await?;
         self.wait_serving(&[member]).await
     }

@@ -2,13 +2,13 @@
 //! revision that it has received, with the same member or another one.
 
 use std::sync::Arc;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use harness::grpc::{Address, Channel, Failure, Stream};
+use harness::grpc::{Address, Call, Channel, Failure};
+use parking_lot::Mutex;
 use pb::watch_request::RequestUnion;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -41,7 +41,7 @@ pub(super) struct Watcher {
 struct Shared {
     /// The revision up to which everything was received.
     received_revision: AtomicI64,
-    watch_history: Mutex<WatchHistory>,
+    messages: Mutex<Vec<WatchMessage>>,
     invalid_responses: Mutex<Vec<String>>,
 }
 
@@ -67,18 +67,10 @@ impl Watcher {
     /// Stops the watcher. Returns what it has received, and responses that no server may send.
     pub(super) fn stop(self) -> (WatchHistory, Vec<String>) {
         self.task.abort();
-        let watch_history =
-            self.shared.watch_history.lock().map(|watch_history| watch_history.clone());
-        let invalid_responses =
-            self.shared.invalid_responses.lock().map(|invalid_responses| invalid_responses.clone());
-        (
-            WatchHistory { name: self.name, ..watch_history.unwrap_or_default() },
-            invalid_responses.unwrap_or_default(),
-        )
+        let messages = self.shared.messages.lock().clone();
+        (WatchHistory { name: self.name, messages }, self.shared.invalid_responses.lock().clone())
     }
 }
-
-type Responses = Stream<pb::WatchRequest, pb::WatchResponse>;
 
 struct WatchTask {
     shared: Arc<Shared>,
@@ -113,7 +105,7 @@ impl WatchTask {
         }
     }
 
-    async fn open(&self, address: &Address) -> Result<(Channel, Responses), Failure> {
+    async fn open(&self, address: &Address) -> Result<(Channel, Call), Failure> {
         let channel = Channel::connect_to(address).await?;
         let mut responses = channel.stream("/etcdserverpb.Watch/Watch").await?;
         let create = pb::WatchCreateRequest {
@@ -139,15 +131,11 @@ impl WatchTask {
                 let last =
                     message.events.last().map_or(message.header, |(change, _)| change.revision);
                 self.shared.received_revision.fetch_max(last, Ordering::Relaxed);
-                if let Ok(mut watch_history) = self.shared.watch_history.lock() {
-                    watch_history.messages.push(message);
-                }
+                self.shared.messages.lock().push(message);
                 true
             }
             Err(reason) => {
-                if let Ok(mut invalid_responses) = self.shared.invalid_responses.lock() {
-                    invalid_responses.push(reason);
-                }
+                self.shared.invalid_responses.lock().push(reason);
                 false
             }
         }

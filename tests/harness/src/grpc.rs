@@ -2,7 +2,7 @@
 //!
 //! The client never retries an RPC, and reports an outcome only if it is certain.
 
-use std::marker::PhantomData;
+use std::time::Duration;
 
 use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -12,8 +12,8 @@ use api::range::prefix_end;
 use bytes::Bytes;
 use prost::Message;
 use rustls::pki_types::ServerName;
-pub use testkit::grpc::Failure;
-use testkit::grpc::{Call, Connection, Windows};
+pub use testkit::grpc::{Call, Failure, frame};
+use testkit::grpc::{Connection, Windows};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
@@ -97,45 +97,40 @@ impl Channel {
         Ok(())
     }
 
-    /// Makes a unary RPC.
-    pub async fn unary<Q: Message, A: Message + Default>(
+    /// Makes a unary RPC. The response type `()` ignores all fields.
+    pub async fn unary<A: Message + Default>(
         &self,
         path: &str,
-        request: &Q,
+        request: &impl Message,
     ) -> Result<A, Failure> {
-        let mut stream = self.stream::<Q, A>(path).await?;
-        stream.send(request, true)?;
-        stream.call.answer().await
+        let mut call = self.stream(path).await?;
+        call.send(request, true)?;
+        call.answer().await
     }
 
     /// Opens a bidirectional streaming RPC.
-    pub async fn stream<Q: Message, A: Message + Default>(
-        &self,
-        path: &str,
-    ) -> Result<Stream<Q, A>, Failure> {
+    pub async fn stream(&self, path: &str) -> Result<Call, Failure> {
         let token = self.token.as_deref().map(|token| ("token", token));
-        let call = self.connection.open(path, token.as_slice()).await?;
-        Ok(Stream { call, messages: PhantomData })
+        self.connection.open(path, token.as_slice()).await
     }
 }
 
-/// A [`Call`] whose requests and responses each have one type.
-#[derive(Debug)]
-pub struct Stream<Q, A> {
-    call: Call,
-    messages: PhantomData<(Q, A)>,
+/// Calls a method such as `KV/Put` on a new connection. After `timeout` the result is `None`.
+pub async fn call<A: Message + Default>(
+    address: Address,
+    method: &str,
+    request: &impl Message,
+    timeout: Duration,
+) -> Option<Result<A, Failure>> {
+    let path = format!("/etcdserverpb.{method}");
+    let call = async { Channel::connect_to(&address).await?.unary(&path, request).await };
+    tokio::time::timeout(timeout, Box::pin(call)).await.ok()
 }
 
-impl<Q: Message, A: Message + Default> Stream<Q, A> {
-    pub fn send(&mut self, message: &Q, is_last: bool) -> Result<(), Failure> {
-        self.call.send(message, is_last)
-    }
-
-    /// The next message. The end of the stream is an error, whose message is empty if the RPC has
-    /// succeeded.
-    pub async fn next(&mut self) -> Result<A, Failure> {
-        self.call.next().await
-    }
+/// A put of a value of this size.
+pub fn put_request(key: &str, bytes: usize) -> pb::PutRequest {
+    let value = vec![b'v'; bytes].into();
+    pb::PutRequest { key: key.to_owned().into(), value, ..Default::default() }
 }
 
 /// The transaction with which clientv3 takes the lock of this prefix. It creates or reads the key

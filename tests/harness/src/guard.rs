@@ -11,6 +11,5 @@ use crate::process::KillOnDrop;
 pub fn guard(pid: u32) -> Result<KillOnDrop, String> {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("read -r line; kill -KILL {pid}")]).process_group(0);
-    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    Ok(KillOnDrop(shell.spawn().map_err(|err| format!("cannot run sh: {err}"))?))
+    KillOnDrop::spawn(shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()))
 }

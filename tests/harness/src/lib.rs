@@ -35,10 +35,10 @@ use std::process::ExitCode;
 pub use cluster::{Cluster, Plan};
 pub use guard::guard;
 pub use outcome::Outcome;
-pub use parallel::{run_both, run_parallel};
+pub use parallel::{run_both, run_parallel, runtime, runtime_with};
 pub use proxy::GrpcProxy;
 pub use repository::{
-    cargo, cargo_build, lock, our_binary, our_tool, root, server_with, target_dir,
+    cargo, lock, on_path, our_binary, our_tool, release_build, root, server_with, target_dir,
 };
 pub use testkit::{Attempt, Port, Wait, authority, injection, process, wait_for};
 

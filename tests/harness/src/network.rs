@@ -11,16 +11,17 @@
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
+use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -139,9 +140,7 @@ impl Network {
 
     /// Records the process of a member, so that its connections can be recognised.
     pub fn is_process(&self, member: usize, pid: u32) {
-        if let Ok(mut member_pids) = self.member_pids.lock() {
-            member_pids[member] = pid;
-        }
+        self.member_pids.lock()[member] = pid;
     }
 
     /// Changes the links from each member of `from` to each member of `to`.
@@ -193,8 +192,7 @@ impl UniformNetwork {
         // A follower that runs etcd opens a connection for each keep-alive that it forwards at the
         // same time.
         platform::raise_descriptor_limit();
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.map_err(|e| e.to_string())?;
+        let runtime = crate::runtime_with(1)?;
         let mut network = Network::before(cluster, 0);
         network.links.send_modify(|links| links.is_uniform = true);
         for member in 0..cluster.size() {
@@ -231,7 +229,7 @@ struct Proxy {
 impl Proxy {
     async fn accept(mut self, listener: TcpListener) {
         while let Ok((socket, address)) = listener.accept().await {
-            let pids = self.member_pids.lock().map(|pids| pids.clone()).unwrap_or_default();
+            let pids = self.member_pids.lock().clone();
             let connection = Connection {
                 member: self.member,
                 listen_port: self.listen_port,

@@ -62,14 +62,17 @@ impl Outcome {
         }
     }
 
-    /// Prints the totals: `NAME: N passed, N failed in N s`.
-    pub fn print_total(&self, name: &str, started_at: Instant) {
+    /// Prints what was skipped, and the totals: `NAME: N passed, N failed in N s`. Returns
+    /// [`Outcome::success`].
+    pub fn finish(&self, name: &str, started_at: Instant) -> bool {
+        self.print_skipped();
         println!(
             "{name}: {} passed, {} failed in {:.0} s",
             self.passed,
             self.failed,
             started_at.elapsed().as_secs_f64()
         );
+        self.success()
     }
 
     /// Prints what could not run on this machine. CI's summary repeats lines that begin with `!!`.

@@ -1,7 +1,21 @@
-//! Runs jobs in parallel, since a test spends most of its time waiting for processes.
+//! Runs jobs in parallel, since a test spends most of its time waiting for processes, and
+//! makes the runtimes for asynchronous jobs.
 
-use std::sync::Mutex;
 use std::thread;
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Runtime};
+
+/// A runtime whose tasks run only while a thread blocks on it.
+pub fn runtime() -> Result<Runtime, String> {
+    Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())
+}
+
+/// A runtime with this many threads of its own.
+pub fn runtime_with(threads: usize) -> Result<Runtime, String> {
+    let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build();
+    runtime.map_err(|e| e.to_string())
+}
 
 /// Calls `work` for each job, on `workers` threads, and returns the results in the order in which
 /// they arrived.
@@ -15,12 +29,10 @@ pub fn run_parallel<Job: Send, Result: Send>(
     let worker = || {
         loop {
             // The lock is released before the work begins.
-            let next = jobs.lock().map_or(None, |mut jobs| jobs.next());
+            let next = jobs.lock().next();
             let Some(job) = next else { break };
             let result = work(job);
-            if let Ok(mut results) = results.lock() {
-                results.push(result);
-            }
+            results.lock().push(result);
         }
     };
     // If a worker panics, the scope panics as well.
@@ -29,7 +41,7 @@ pub fn run_parallel<Job: Send, Result: Send>(
             scope.spawn(worker);
         }
     });
-    results.into_inner().unwrap_or_default()
+    results.into_inner()
 }
 
 /// Runs two jobs at the same time, and returns both results. A panic in the first one becomes an

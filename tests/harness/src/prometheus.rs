@@ -20,11 +20,9 @@ impl Programs {
     pub fn find() -> Result<Self, String> {
         let dir = crate::root().join("target/conformance/prometheus");
         let _lock = crate::lock(&dir)?;
-        let find = |name: &str| {
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            let dirs = std::env::split_paths(&path).chain([dir.join("usr/bin")]);
-            dirs.map(|dir| dir.join(name)).find(|file| file.is_file())
-        };
+        let unpacked =
+            |name: &str| Some(dir.join("usr/bin").join(name)).filter(|file| file.is_file());
+        let find = |name: &str| crate::on_path(name).or_else(|| unpacked(name));
         // Until Debian 12, the package `prometheus` has both binaries.
         let get = |name: &str| {
             if find(name).is_none() {

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::Wait;
-use crate::process::KillOnDrop;
-use crate::server::{Member, START_TIMEOUT, free_port, http_get, log_to};
+use crate::process::{LogFile, Process};
+use crate::server::{Member, START_TIMEOUT, free_port, is_healthy};
 
 /// A running proxy in front of one member. It is killed when it is dropped.
 #[derive(Debug)]
 pub struct GrpcProxy {
-    process: KillOnDrop,
+    pub process: Process<LogFile>,
     pub endpoint: String,
 }
 
@@ -24,14 +24,9 @@ impl GrpcProxy {
         let mut command = Command::new(binary);
         command.args(["grpc-proxy", "start", "--endpoints", &member.endpoint()]);
         command.args(["--listen-addr", &endpoint, "--advertise-client-url", &endpoint]);
-        let process = KillOnDrop::spawn(log_to(&log, &mut command)?)?;
+        let process = Process::spawn_to(&log, &mut command)?;
         let what = format!("the proxy of {} to become healthy", binary.display());
-        let is_healthy = || http_get(port, "/health").is_ok_and(|body| body.contains("\"true\""));
-        Wait::new(START_TIMEOUT).until(&what, is_healthy)?;
+        Wait::new(START_TIMEOUT).until(&what, || is_healthy(port))?;
         Ok(Self { process, endpoint })
-    }
-
-    pub fn pid(&self) -> u32 {
-        self.process.0.id()
     }
 }

@@ -26,6 +26,13 @@ pub fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
+/// Finds a program in `PATH`.
+#[must_use]
+pub fn on_path(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file())
+}
+
 /// The server under test: the given one, or an up-to-date release build of this workspace.
 ///
 /// # Errors
@@ -34,7 +41,7 @@ pub fn our_binary(explicit: Option<PathBuf>) -> Result<PathBuf, String> {
     if let Some(path) = explicit {
         return path.canonicalize().map_err(|e| format!("--ours {}: {e}", path.display()));
     }
-    build("etcd")
+    release_build("etcd")
 }
 
 /// Another binary of ours: the one in the directory of a given server, or a release build.
@@ -42,25 +49,20 @@ pub fn our_binary(explicit: Option<PathBuf>) -> Result<PathBuf, String> {
 /// # Errors
 /// If the build fails.
 pub fn our_tool(name: &str, server: &Path, explicit: bool) -> Result<PathBuf, String> {
-    if explicit { Ok(server.with_file_name(name)) } else { build(name) }
+    if explicit { Ok(server.with_file_name(name)) } else { release_build(name) }
 }
 
 /// Makes a release build of a binary, and returns its path.
-fn build(name: &str) -> Result<PathBuf, String> {
-    cargo_build(&["--release"], "release", name)
-}
-
-/// Builds a binary, and returns its path. `dir` is the part of the target directory where cargo
-/// puts it.
 ///
 /// # Errors
 /// If the build fails.
-pub fn cargo_build(options: &[&str], dir: &str, name: &str) -> Result<PathBuf, String> {
-    build_into(&target_dir(), options, dir, name)
+pub fn release_build(name: &str) -> Result<PathBuf, String> {
+    build_into(&target_dir(), &["--release"], "release", name)
 }
 
-/// Like [`cargo_build`], for the server with a feature. It shares the compiled crates of the other
-/// builds, but gets a directory of its own, because other tests may be running the ordinary server.
+/// Builds the server with a feature. `dir` is the part of the target directory where cargo puts it.
+/// It shares the compiled crates of the other builds, but gets a directory of its own, because
+/// other tests may be running the ordinary server.
 ///
 /// # Errors
 /// If the build fails.

@@ -1,13 +1,13 @@
 //! SeaweedFS as an S3 server.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::process::{self, KillOnDrop};
+use crate::process::{self, LogFile, Process};
 use crate::server::free_port;
-use crate::wait_for;
+use crate::{on_path, wait_for};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -20,7 +20,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(900);
 #[derive(Debug)]
 pub struct Seaweed {
     url: String,
-    _process: KillOnDrop,
+    process: Process<LogFile>,
 }
 
 impl Seaweed {
@@ -53,16 +53,15 @@ impl Seaweed {
         }
         let port = free_port();
         command.arg(format!("-s3.port={port}")).arg(format!("-s3.port.grpc={}", free_port()));
-        let log = File::create(dir.join("log"))?;
-        let child = KillOnDrop::spawn(command.stdout(log.try_clone()?).stderr(log))?;
-        let server = Self { url: format!("http://{ip}:{port}"), _process: child };
+        let process = Process::spawn_to(&dir.join("log"), &mut command)?;
+        let server = Self { url: format!("http://{ip}:{port}"), process };
         let stores = || {
             // The bucket may exist from the previous attempt.
             let _ = server.put("probe", &[], "");
             server.put("probe/object", &[], "content").ok()
         };
         wait_for(TIMEOUT, Duration::from_millis(200), stores).ok_or_else(|| {
-            format!("SeaweedFS does not start; see {}", dir.join("log").display())
+            format!("SeaweedFS does not start; see {}", server.process.log_path().display())
         })?;
         Ok(server)
     }
@@ -116,9 +115,4 @@ pub fn program() -> Result<PathBuf> {
     install.args(["create", "-y", "-p"]).arg(&prefix).args(["-c", "conda-forge", "seaweedfs=4.18"]);
     process::succeed(&mut install, INSTALL_TIMEOUT)?;
     Ok(installed)
-}
-
-fn on_path(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file())
 }

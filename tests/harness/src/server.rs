@@ -2,18 +2,20 @@
 //! them.
 
 use std::collections::VecDeque;
-use std::fs::{self, File};
+use std::fs::{self};
+use std::ops::{Deref, DerefMut};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 pub use testkit::initial_cluster;
 use testkit::{Peer, Port, exchange};
 
 use crate::Wait;
-use crate::process::{KillOnDrop, Signal, last_lines, signal, wait_within};
+use crate::process::{LogFile, Process, Signal};
 
 /// How long a server may take to become healthy, unless its caller sets another timeout.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(40);
@@ -25,7 +27,7 @@ const RESERVED_PORTS: usize = 300;
 /// The number of a [`Port`], which stays reserved until `RESERVED_PORTS` others have followed.
 pub fn free_port() -> u16 {
     static RESERVED: Mutex<VecDeque<Port>> = Mutex::new(VecDeque::new());
-    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reserved = RESERVED.lock();
     reserved.truncate(RESERVED_PORTS - 1);
     reserved.push_front(Port::reserve());
     reserved[0].number()
@@ -115,13 +117,10 @@ impl Peer for Member {
     }
 }
 
-/// A running server. It is killed when it is dropped.
+/// The [`Process`] of a member.
 #[derive(Debug)]
 pub struct Server {
-    child: KillOnDrop,
-    log: PathBuf,
-    /// Where this process begins in the log, which is kept over restarts.
-    log_from: usize,
+    process: Process<LogFile>,
     pub member: Member,
     started_at: Instant,
     /// The time from the start of the process until it was healthy.
@@ -157,26 +156,20 @@ impl Server {
         extra: &[&str],
         variables: &[(&str, &str)],
     ) -> Result<Self, String> {
-        let log = member.dir.with_extension("log");
-        if let Some(parent) = log.parent() {
-            fs::create_dir_all(parent).map_err(|e| format!("{}: {e}", parent.display()))?;
-        }
-        let log_from = fs::metadata(&log).map_or(0, |metadata| metadata.len() as usize);
         let mut command = Command::new(binary);
-        log_to(&log, command.args(member.args()).args(extra).envs(variables.iter().copied()))?;
+        command.args(member.args()).args(extra).envs(variables.iter().copied());
         let started_at = Instant::now();
-        let child = KillOnDrop::spawn(&mut command)?;
-        let member = member.clone();
-        Ok(Self { child, log, log_from, member, started_at, started_in: Duration::ZERO })
+        let process = Process::spawn_to(&member.dir.with_extension("log"), &mut command)?;
+        Ok(Self { process, member: member.clone(), started_at, started_in: Duration::ZERO })
     }
 
     /// Waits until the server is healthy, for at most `timeout` after its start.
     pub fn wait_healthy(&mut self, timeout: Duration) -> Result<(), String> {
         while self.started_at.elapsed() < timeout {
-            if let Some(status) = self.child.0.try_wait().map_err(|e| e.to_string())? {
+            if let Some(status) = self.status()? {
                 return Err(format!("server ended with {status}: {}", self.log_tail()));
             }
-            if http_get(self.member.health_port, "/health").is_ok_and(|b| b.contains("\"true\"")) {
+            if is_healthy(self.member.health_port) {
                 self.started_in = self.started_at.elapsed();
                 return Ok(());
             }
@@ -196,32 +189,6 @@ impl Server {
         })
     }
 
-    pub fn log_tail(&self) -> String {
-        last_lines(&self.log(), 3)
-    }
-
-    /// Waits until the log contains a string. A line may appear later than the response that it
-    /// belongs to.
-    pub fn wait_for_log(&self, text: &str) -> Result<(), String> {
-        let poll = || self.log().contains(text).then_some(()).ok_or_else(|| self.log_tail());
-        WAIT.every(Duration::from_millis(20)).until(&format!("{text:?} in the log"), poll)
-    }
-
-    /// The log of this process.
-    pub fn log(&self) -> String {
-        let bytes = fs::read(&self.log).unwrap_or_default();
-        let bytes = bytes.get(self.log_from..).unwrap_or_default();
-        String::from_utf8_lossy(bytes).into_owned()
-    }
-
-    pub fn signal(&self, which: Signal) -> Result<(), String> {
-        signal(&self.child.0, which)
-    }
-
-    pub fn pid(&self) -> u32 {
-        self.child.0.id()
-    }
-
     pub fn endpoint(&self) -> String {
         self.member.endpoint()
     }
@@ -236,26 +203,48 @@ impl Server {
         }
     }
 
-    /// Waits for at most `timeout` until the process exits, and returns the exit code as seen by a
-    /// shell.
-    pub fn wait(&mut self, timeout: Duration) -> Result<i32, String> {
-        match wait_within(&mut self.child.0, timeout, Duration::from_millis(5))? {
-            Some(code) => Ok(code),
-            None => Err(format!("the server still runs after {timeout:?}: {}", self.log_tail())),
-        }
-    }
-
     /// Kills the server with SIGKILL.
     pub fn kill(self) {
         drop(self);
     }
 }
 
-/// Makes a command append its output to `log`, and gives it no input.
-pub fn log_to<'a>(log: &Path, command: &'a mut Command) -> Result<&'a mut Command, String> {
-    let describe = |error| format!("{}: {error}", log.display());
-    let file = File::options().create(true).append(true).open(log).map_err(describe)?;
-    Ok(command.stdin(Stdio::null()).stdout(file.try_clone().map_err(describe)?).stderr(file))
+impl Deref for Server {
+    type Target = Process<LogFile>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.process
+    }
+}
+
+impl DerefMut for Server {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.process
+    }
+}
+
+/// Gives a command of etcdutl the flags with which it restores the directory of one of `members`.
+pub fn restore_as<'c, 'm>(
+    restore: &'c mut Command,
+    member: &Member,
+    members: impl IntoIterator<Item = &'m Member>,
+) -> &'c mut Command {
+    restore.args(["--name", &member.name, "--initial-cluster", &initial_cluster(members)]);
+    restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
+    restore.arg("--data-dir").arg(&member.dir)
+}
+
+/// Writes a script that stands in for a server's binary. It replaces itself by `command`, to which
+/// it adds its arguments.
+pub fn write_wrapper(path: &Path, command: &str) -> Result<(), String> {
+    fs::write(path, format!("#!/bin/sh\nexec {command} \"$@\"\n"))
+        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))
+        .map_err(|e| format!("{}: {e}", path.display()))
+}
+
+/// Whether the health check at this port succeeds.
+pub fn is_healthy(port: u16) -> bool {
+    http_get(port, "/health").is_ok_and(|response| response.contains("\"true\""))
 }
 
 /// Sends a GET request to the loopback address, and returns the headers and body of the response.

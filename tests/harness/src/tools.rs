@@ -160,6 +160,13 @@ impl Tools {
         command
     }
 
+    /// The program that makes writes and records them (`load`), or reads them back (`verify`).
+    pub fn writer(&self, verb: &str, endpoints: &str, record: &Path) -> Command {
+        let mut command = Command::new(self.bin("writer"));
+        command.args([verb, "-endpoint", endpoints, "-record"]).arg(record);
+        command
+    }
+
     /// Builds etcd's raftexample.
     pub fn raftexample(&self) -> Result<PathBuf, String> {
         self.build("raftexample", "raftexample", "go.etcd.io/etcd/v3/contrib/raftexample")

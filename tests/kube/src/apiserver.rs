@@ -1,13 +1,13 @@
 //! Runs a kube-apiserver, and makes requests to it.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use harness::Wait;
 use harness::certificates::Certificates;
-use harness::process::{self, KillOnDrop};
+use harness::process::{self, LogFile, Process};
 use harness::server::free_port;
 
 /// The timeout for the start of the API server, and for each response.
@@ -19,9 +19,8 @@ const CLIENT: &str = "alice";
 /// A running API server. It is killed when it is dropped.
 pub(crate) struct ApiServer {
     pub(crate) url: String,
-    child: KillOnDrop,
+    process: Process<LogFile>,
     authority: PathBuf,
-    log: PathBuf,
 }
 
 /// The response to a request.
@@ -43,29 +42,18 @@ impl ApiServer {
     ) -> Result<Self, String> {
         fs::create_dir_all(work).map_err(|e| format!("{}: {e}", work.display()))?;
         let port = free_port();
-        let log = work.join("kube-apiserver.log");
-        let file = File::create(&log).map_err(|e| format!("{}: {e}", log.display()))?;
-        let child = Command::new(binary)
-            .args(flags(certificates, &endpoints.join(","), port, work)?)
-            .args(extra)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(file)
-            .spawn()
-            .map_err(|e| format!("kube-apiserver: {e}"))?;
-        let mut server = Self {
-            url: format!("https://localhost:{port}"),
-            child: KillOnDrop(child),
-            authority: certificates.crt("ca"),
-            log,
-        };
+        let mut command = Command::new(binary);
+        command.args(flags(certificates, &endpoints.join(","), port, work)?).args(extra);
+        let process = Process::spawn_to(&work.join("kube-apiserver.log"), &mut command)?;
+        let url = format!("https://localhost:{port}");
+        let mut server = Self { url, process, authority: certificates.crt("ca") };
         server.wait_ready().map_err(|reason| format!("{reason}\n{}", server.log_tail()))?;
         Ok(server)
     }
 
     fn wait_ready(&mut self) -> Result<(), String> {
         Wait::new(TIMEOUT).every(Duration::from_millis(500)).until("a ready API server", || {
-            if let Some(status) = self.child.0.try_wait().map_err(|e| e.to_string())? {
+            if let Some(status) = self.process.status()? {
                 return Ok(Err(format!("kube-apiserver ended with {status}")));
             }
             let response = self.request("GET", "/readyz", "")?;
@@ -92,8 +80,7 @@ impl ApiServer {
 
     /// The last lines of its log.
     pub(crate) fn log_tail(&self) -> String {
-        let log = fs::read_to_string(&self.log);
-        log.map_or_else(|e| e.to_string(), |text| process::last_lines(&text, 12))
+        process::last_lines(&self.process.log(), 12)
     }
 }
 

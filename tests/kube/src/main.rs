@@ -94,8 +94,7 @@ fn run(Options { quorate, count, only }: Options) -> Result<bool, String> {
             }
         }
     }
-    outcome.print_total("kube", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("kube", started_at))
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {

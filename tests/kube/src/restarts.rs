@@ -1,11 +1,9 @@
 //! Three members have kubeadm's flags. Objects are created, listed, watched and updated while each
 //! is restarted once.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use harness::Cluster;
@@ -42,23 +40,16 @@ fn objects(
     cluster: &mut Cluster,
     count: usize,
 ) -> Result<(), String> {
-    let mut child = Command::new(binary)
-        .args(["-server", &apiserver.url, "-token", TOKEN, "-count", &count.to_string()])
-        .arg("-ca")
-        .arg(certificates.crt("ca"))
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .map(KillOnDrop)
-        .map_err(|e| format!("objects: {e}"))?;
-    let stdout = child.0.stdout.take().ok_or("no stdout")?;
-    let (sender, lines) = mpsc::channel();
-    thread::spawn(move || BufReader::new(stdout).lines().try_for_each(|line| sender.send(line)));
+    let mut command = Command::new(binary);
+    command.args(["-server", &apiserver.url, "-token", TOKEN, "-count", &count.to_string()]);
+    command.arg("-ca").arg(certificates.crt("ca")).stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut child = KillOnDrop::spawn(&mut command)?;
+    let lines = process::lines_of(child.0.stdout.take().ok_or("no stdout")?);
     let mut next = 0;
     let mut last = String::new();
     loop {
         last = match lines.recv_timeout(SILENCE_MAX) {
-            Ok(line) => line.map_err(|e| e.to_string())?,
+            Ok(line) => line,
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {
                 return Err(format!("objects has printed nothing for {SILENCE_MAX:?}"));

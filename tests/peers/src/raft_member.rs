@@ -6,14 +6,14 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::Cluster;
+use parking_lot::Mutex;
 use platform::OsDisk;
 use raft::{
     ConfChange, ConfChangeType, ConfState, EntryType, MemoryStorage, Message, MessageType, RawNode,
@@ -59,10 +59,7 @@ impl Owner for TransportOwner {
 
     fn request(&self, request: Request) {
         match request {
-            Request::Members { reply } => {
-                let members = self.members.lock().map(|members| members.clone());
-                drop(reply.send(members.unwrap_or_default()));
-            }
+            Request::Members { reply } => drop(reply.send(self.members.lock().clone())),
             Request::Version { reply } => drop(reply.send(Versions::default())),
             // Without a reply, the caller gets an error and tries another member.
             _ => {}
@@ -91,7 +88,6 @@ pub(crate) struct RaftMember {
     /// The ID of the leader; 0 while the cluster has no leader.
     pub(crate) leader: u64,
     next_tick: Instant,
-    is_stopped: Arc<AtomicBool>,
 }
 
 impl RaftMember {
@@ -137,8 +133,7 @@ impl RaftMember {
         let snapshotter = Snapshotter::new(OsDisk, dir);
         let transport = Transport::start(config.clone(), owner, snapshotter, metrics.clone());
         let transport = Arc::new(transport.map_err(|e| e.to_string())?);
-        let is_stopped = Arc::new(AtomicBool::new(false));
-        accept(port, &transport, &is_stopped)?;
+        accept(port, &transport)?;
         let mut raft_member = Self {
             config,
             metrics,
@@ -157,7 +152,6 @@ impl RaftMember {
             is_leader: false,
             leader: 0,
             next_tick: Instant::now() + TICK,
-            is_stopped,
         };
         members.into_iter().try_for_each(|member| raft_member.add_member(member))?;
         Ok(raft_member)
@@ -348,34 +342,18 @@ impl RaftMember {
         added.map_err(|e| e.to_string())?;
         self.members.insert(member.id, member);
         let json = cluster::members_to_json(self.members.values());
-        if let Ok(mut members) = self.transport_owner.members.lock() {
-            *members = json;
-        }
+        *self.transport_owner.members.lock() = json;
         Ok(())
     }
 }
 
-impl Drop for RaftMember {
-    fn drop(&mut self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Passes connections to the transport as long as the member exists.
-fn accept(
-    port: u16,
-    transport: &Arc<Transport>,
-    is_stopped: &Arc<AtomicBool>,
-) -> Result<(), String> {
+fn accept(port: u16, transport: &Arc<Transport>) -> Result<(), String> {
     let listener = TcpListener::bind(("127.0.0.1", port)).map_err(|e| e.to_string())?;
     let transport = Arc::downgrade(transport);
-    let is_stopped = Arc::clone(is_stopped);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let Some(transport) = transport.upgrade() else { return };
-            if is_stopped.load(Ordering::Relaxed) {
-                return;
-            }
             transport.serve(Socket::Tcp(stream), ());
         }
     });

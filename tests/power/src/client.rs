@@ -2,7 +2,7 @@
 
 use harness::grpc::Channel;
 use prost::Message;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
 use crate::{Result, TIMEOUT};
 
@@ -13,7 +13,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn connect(endpoint: &str) -> Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let runtime = harness::runtime()?;
         let channel = runtime.block_on(Channel::connect(endpoint));
         Ok(Self { channel: channel.map_err(|e| format!("{endpoint}: {e}"))?, runtime })
     }

@@ -6,12 +6,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::{self, JoinHandle};
 
 use harness::process::{self, KillOnDrop};
+use harness::server::write_wrapper;
 
 use crate::disk::{Disk, Image};
 use crate::{Result, TIMEOUT, fuse};
@@ -112,8 +112,7 @@ impl Host {
     pub(crate) fn wrap(&self, server: &Path) -> Result<PathBuf> {
         let path = self.dir.join("etcd.sh");
         let command = format!("nsenter {} '{}'", self.nsenter_arguments(), server.display());
-        fs::write(&path, format!("#!/bin/sh\nexec {command} \"$@\"\n"))?;
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+        write_wrapper(&path, &command)?;
         Ok(path)
     }
 

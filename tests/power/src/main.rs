@@ -119,8 +119,7 @@ fn run(options: &Options) -> Result<bool> {
     if outcome.passed + outcome.failed == 0 {
         return Err(format!("no story matches {}\n{USAGE}", options.only).into());
     }
-    outcome.print_total("power", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("power", started_at))
 }
 
 /// Runs a scenario and checks its cuts. Returns whether all have passed, or an error if this

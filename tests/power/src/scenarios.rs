@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request;
 use harness::process;
-use harness::server::initial_cluster;
+use harness::server::restore_as;
 
 use crate::recorder::{MEMBER_UNDER_TEST, Recorder};
 use crate::{Result, TIMEOUT};
@@ -139,10 +139,7 @@ fn restore(recorder: &mut Recorder<'_>) -> Result {
     let mut restore = recorder.host.command(&setup.binaries.etcdutl);
     restore.args(["snapshot", "restore", "--skip-hash-check"]);
     restore.arg(setup.dir.join("source/member/snap/db"));
-    restore.args(["--name", &member.name, "--initial-cluster", &initial_cluster([&member])]);
-    restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
-    restore.arg("--data-dir").arg(&member.dir).args(setup.wal_flag());
-    process::succeed(&mut restore, TIMEOUT)?;
+    process::succeed(restore_as(&mut restore, &member, [&member]).args(setup.wal_flag()), TIMEOUT)?;
     recorder.phase("return", |_| Ok(()))?;
     recorder.phase("first-start", |recorder| recorder.start(&[]))
 }

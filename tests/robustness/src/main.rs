@@ -71,9 +71,7 @@ fn run(options: Options) -> Result<bool, String> {
     let tools = tools::prepare(&mut outcome.skipped)?;
     let suite = tools.suite("robustness")?;
     let quorate = match options.quorate {
-        Some(quorate) => {
-            quorate.canonicalize().map_err(|e| format!("--ours {}: {e}", quorate.display()))?
-        }
+        Some(quorate) => harness::our_binary(Some(quorate))?,
         None => harness::server_with("failpoints", &["--release"], "release")?,
     };
     let work = tools.work.join("robustness");

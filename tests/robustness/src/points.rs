@@ -10,9 +10,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use harness::grpc::Channel;
+use harness::grpc;
 use harness::server::{Member, free_port, http};
 use harness::{Cluster, Outcome, Wait};
+use prost::Message;
 
 /// The timeout for a process to exit, or to become healthy.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -154,7 +155,7 @@ impl FailpointCluster {
         let next = (leader + 1) % 3;
         let target_id = self.status(next)?.header.unwrap_or_default().member_id;
         let request = pb::MoveLeaderRequest { target_id };
-        self.call::<_, pb::MoveLeaderResponse>(leader, "Maintenance/MoveLeader", &request)?;
+        self.call::<pb::MoveLeaderResponse>(leader, "Maintenance/MoveLeader", &request)?;
         Ok(next)
     }
 
@@ -162,22 +163,17 @@ impl FailpointCluster {
         match trigger {
             Trigger::Put => self.fill((target + 1) % 3, 1),
             Trigger::PutOnLeader => self.fill(leader, 1),
-            Trigger::Defragment => {
-                let request = pb::DefragmentRequest {};
-                self.call::<_, pb::DefragmentResponse>(target, "Maintenance/Defragment", &request)
-                    .map(drop)
-            }
+            Trigger::Defragment => self.call(target, "Maintenance/Defragment", &()),
             Trigger::Compact => {
                 let revision = self.status(leader)?.header.unwrap_or_default().revision;
                 let request = pb::CompactionRequest { revision, physical: false };
-                self.call::<_, pb::CompactionResponse>(leader, "KV/Compact", &request).map(drop)
+                self.call(leader, "KV/Compact", &request)
             }
             Trigger::MemberUpdate => {
                 let id = self.status(leader)?.header.unwrap_or_default().member_id;
                 let peer_urls = vec![self.cluster.member(leader).peer_url()];
                 let request = pb::MemberUpdateRequest { id, peer_urls };
-                self.call::<_, pb::MemberUpdateResponse>(leader, "Cluster/MemberUpdate", &request)
-                    .map(drop)
+                self.call(leader, "Cluster/MemberUpdate", &request)
             }
             Trigger::Snapshot => Ok(()),
         }
@@ -201,24 +197,15 @@ impl FailpointCluster {
         }
     }
 
-    fn call<Q, A>(&self, member: usize, method: &str, request: &Q) -> Result<A, String>
-    where
-        Q: prost::Message,
-        A: prost::Message + Default,
-    {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|err| err.to_string())?;
-        let address = self.cluster.endpoint(member);
-        runtime.block_on(async {
-            let call = async {
-                let channel = Channel::connect(&address).await?;
-                channel.unary(&format!("/etcdserverpb.{method}"), request).await
-            };
-            match tokio::time::timeout(TIMEOUT, call).await {
-                Ok(response) => response.map_err(|failure| failure.to_string()),
-                Err(_) => Err(format!("no answer to {method} in {TIMEOUT:?}")),
-            }
-        })
+    fn call<A: Message + Default>(
+        &self,
+        member: usize,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<A, String> {
+        let call = grpc::call(self.cluster.endpoint(member).into(), method, request, TIMEOUT);
+        let response = harness::runtime()?.block_on(call);
+        Ok(response.ok_or_else(|| format!("no answer to {method} in {TIMEOUT:?}"))??)
     }
 
     /// Writes a few keys, this many times in total.
@@ -226,7 +213,7 @@ impl FailpointCluster {
         for number in 0..count {
             let key = format!("key-{}", number % 7).into();
             let request = pb::PutRequest { key, value: vec![7; 100].into(), ..Default::default() };
-            self.call::<_, pb::PutResponse>(member, "KV/Put", &request)?;
+            self.call::<pb::PutResponse>(member, "KV/Put", &request)?;
         }
         Ok(())
     }

@@ -38,9 +38,7 @@ impl Scenario {
         let reasons: String = self.reasons.iter().map(|line| format!("\n    {line}")).collect();
         Err(reason + &reasons)
     }
-}
 
-impl Scenario {
     /// Whether the scenario was inconclusive. There are four reasons: the clients made fewer
     /// operations per second than the suite requires for a reliable result; the linearizability
     /// check exceeded its limit of five minutes; the member that was to be isolated until it needs

@@ -1,12 +1,11 @@
 //! The backup process, which lives through the whole run.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use harness::certificates::Certificates;
 use harness::guard;
-use harness::process::{KillOnDrop, succeed};
+use harness::process::{self, KillOnDrop, LogFile, succeed};
 use harness::server::{free_port, http_page};
 
 use crate::members::{COUNT, Members};
@@ -18,7 +17,7 @@ const FLAGS: [&str; 3] = ["--flush-interval=1s", "--merge-after=20s", "--command
 
 pub(crate) struct Backup {
     guard: KillOnDrop,
-    child: KillOnDrop,
+    child: process::Process<LogFile>,
     etcdutl: PathBuf,
     process: Process,
 }
@@ -39,11 +38,10 @@ impl Backup {
         command.args(FLAGS).args(["base-interval", "hash-interval", "keep"].map(daily));
         command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{port}"));
         command.env("ETCDCTL_ENDPOINTS", urls.join(",")).envs(certificates.etcdctl("root"));
-        command.stdin(Stdio::null()).stderr(File::create(process.log())?);
-        let child = KillOnDrop::spawn(&mut command)?;
-        process.set_pid(Some(child.0.id()));
+        let child = process::Process::spawn_to(&process.log(), &mut command)?;
+        process.set_pid(Some(child.pid()));
         let mut backup =
-            Self { guard: guard(child.0.id())?, child, etcdutl: etcdutl.to_owned(), process };
+            Self { guard: guard(child.pid())?, child, etcdutl: etcdutl.to_owned(), process };
         WAIT.until("the first base", || {
             backup.has_ended() || http_page(port, "/health", TIMEOUT).is_ok()
         })?;
@@ -56,7 +54,7 @@ impl Backup {
     }
 
     pub(crate) fn has_ended(&mut self) -> bool {
-        !matches!(self.child.0.try_wait(), Ok(None))
+        self.child.status() != Ok(None)
     }
 
     fn check_running(&mut self) -> Result {

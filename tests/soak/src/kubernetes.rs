@@ -13,7 +13,6 @@ use tokio::time::sleep_until;
 use workload::{Action, ControlPlane, Model, Release, schedule_round};
 
 use crate::Result;
-use crate::members::runtime;
 
 const NODES: u64 = 100;
 const START_TIMEOUT: Duration = Duration::from_secs(900);
@@ -35,7 +34,7 @@ impl Kubernetes {
         let (ready, started) = mpsc::channel();
         let run = move || {
             let connect = async |number: usize| Ok(Client::connect(members[number].clone()).await?);
-            LocalSet::new().block_on(&runtime()?, async {
+            LocalSet::new().block_on(&harness::runtime()?, async {
                 let plane = ControlPlane::start(
                     connect,
                     Release::default(),

@@ -126,9 +126,7 @@ fn run(options: &Options) -> Result<bool> {
     if outcome.success() {
         processes.iter().try_for_each(|process| fs::remove_dir_all(&process.dir))?;
     }
-    outcome.print_skipped();
-    outcome.print_total("soak", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("soak", started_at))
 }
 
 fn record(outcome: &mut Outcome, name: &str, result: Result) {

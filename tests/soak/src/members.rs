@@ -9,8 +9,7 @@ use client::{Client, Config, Tls};
 use harness::certificates::Certificates;
 use harness::process::{KillOnDrop, Signal};
 use harness::server::Member;
-use harness::{Cluster, guard, usage};
-use tokio::runtime::{Builder, Runtime};
+use harness::{Cluster, guard, runtime, usage};
 
 use crate::metrics::Metrics;
 use crate::options::Options;
@@ -264,8 +263,4 @@ fn flags(options: &Options) -> Vec<String> {
         flags.push("--feature-gates=CompactHashCheck=true".to_owned());
     }
     flags
-}
-
-pub(crate) fn runtime() -> Result<Runtime> {
-    Ok(Builder::new_current_thread().enable_all().build()?)
 }

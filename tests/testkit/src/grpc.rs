@@ -51,6 +51,14 @@ impl fmt::Display for Failure {
     }
 }
 
+impl std::error::Error for Failure {}
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> Self {
+        failure.to_string()
+    }
+}
+
 impl From<h2::Error> for Failure {
     fn from(error: h2::Error) -> Self {
         Self::broken(error)

@@ -1,30 +1,25 @@
 //! Makes the system calls of a running process fail, or delays them, with strace.
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::process::{Command, Stdio};
 
 use crate::PATIENCE;
-use crate::process::{Signal, signal, wait_within};
+use crate::process::{KillOnDrop, Signal, lines_of, signal, wait_within};
 use crate::wait::POLL_INTERVAL;
 
 /// Why system calls can't be made to fail on this machine; `None` if they can.
 pub fn missing() -> Option<String> {
     // Under Yama, strace may trace the programs that it starts, but not their siblings.
-    let sleeper = Command::new("sleep").arg("60").spawn();
-    let Ok(mut sleeper) = sleeper else { return Some("no process can be started".to_owned()) };
-    let attached = Injection::start(sleeper.id(), "fsync", "error=EIO");
-    let _ = sleeper.kill();
-    let _ = sleeper.wait();
-    attached.err()
+    let sleeper = KillOnDrop::spawn(Command::new("sleep").arg("60"));
+    let Ok(sleeper) = sleeper else { return Some("no process can be started".to_owned()) };
+    Injection::start(sleeper.0.id(), "fsync", "error=EIO").err()
 }
 
 /// strace, attached to a process. The fault ends when this is dropped.
 #[derive(Debug)]
 pub struct Injection {
-    strace: Child,
+    strace: KillOnDrop,
 }
 
 impl Injection {
@@ -57,21 +52,11 @@ impl Injection {
     }
 
     fn attach(mut strace: Command, calls: &str, fault: &str) -> Result<Self, String> {
-        let mut strace = strace
-            .args(["-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:{fault}")])
-            .args(["-o", "/dev/null"])
-            .stdin(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|e| format!("cannot run strace: {e}"))?;
-        let stderr = BufReader::new(strace.stderr.take().ok_or("no stderr")?);
-        let injection = Self { strace };
-        // strace prints a line when it has attached. The rest of its output is read, so that it
-        // does not block at a full pipe.
-        let (sender, lines) = mpsc::channel();
-        std::thread::spawn(move || {
-            stderr.lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)));
-        });
+        strace.args(["-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:{fault}")]);
+        strace.args(["-o", "/dev/null"]).stdin(Stdio::null()).stderr(Stdio::piped());
+        let mut injection = Self { strace: KillOnDrop::spawn(&mut strace)? };
+        // strace prints a line when it has attached.
+        let lines = lines_of(injection.strace.0.stderr.take().ok_or("no stderr")?);
         let line = lines.recv_timeout(PATIENCE);
         let line = line.map_err(|e| format!("waited in vain for strace to attach: {e}"))?;
         if line.contains("attached") { Ok(injection) } else { Err(format!("strace: {line}")) }
@@ -81,9 +66,7 @@ impl Injection {
 impl Drop for Injection {
     fn drop(&mut self) {
         // At SIGINT, strace detaches from the process before it ends.
-        let _ = signal(&self.strace, Signal::INT);
-        let _ = wait_within(&mut self.strace, PATIENCE, POLL_INTERVAL);
-        let _ = self.strace.kill();
-        let _ = self.strace.wait();
+        let _ = signal(&self.strace.0, Signal::INT);
+        let _ = wait_within(&mut self.strace.0, PATIENCE, POLL_INTERVAL);
     }
 }

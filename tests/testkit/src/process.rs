@@ -1,12 +1,15 @@
 //! Starts child processes, sends them signals, and waits for them.
 //!
 //! [`run()`] and its relatives run a command to completion. A [`KillOnDrop`] runs beside the test,
-//! and so does a [`Process`], whose log the test reads.
+//! and so does a [`Process`], whose log the test reads. Every server of a test or a suite is one.
 
 mod run;
 
+use std::cell::RefCell;
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
@@ -23,6 +26,8 @@ use crate::{PATIENCE, Wait, wait_for};
 
 /// The polling interval for the end of a process or a thread, which is usually about to come.
 const END_INTERVAL: Duration = Duration::from_millis(1);
+/// The wait for a line that a server logs a little after its response.
+const LOG_WAIT: Wait = Wait::new(Duration::from_secs(40)).every(Duration::from_millis(20));
 
 fn spawn(command: &mut Command) -> Result<Child, String> {
     let child = command.spawn();
@@ -43,6 +48,22 @@ fn read_in_background(mut pipe: impl Read + Send + 'static) -> JoinHandle<io::Re
         let mut bytes = Vec::new();
         pipe.read_to_end(&mut bytes).map(|_| bytes)
     })
+}
+
+/// Reads the lines of a pipe in another thread. That goes on without a receiver, so that the writer
+/// never blocks at a full pipe.
+pub fn lines_of(pipe: impl Read + Send + 'static) -> Receiver<String> {
+    let (sender, receiver) = mpsc::channel();
+    let lines = BufReader::new(pipe).lines().map_while(Result::ok);
+    thread::spawn(move || lines.for_each(|line| drop(sender.send(line))));
+    receiver
+}
+
+/// Makes a command append its output to `log`, and gives it no input.
+pub fn log_to<'a>(log: &Path, command: &'a mut Command) -> Result<&'a mut Command, String> {
+    let describe = |error| format!("{}: {error}", log.display());
+    let file = File::options().create(true).append(true).open(log).map_err(describe)?;
+    Ok(command.stdin(Stdio::null()).stdout(file.try_clone().map_err(describe)?).stderr(file))
 }
 
 /// Sends a signal to a child. It is no error if the child has already exited.
@@ -92,30 +113,115 @@ impl Drop for KillOnDrop {
     }
 }
 
-/// A process whose standard error is its log.
+/// Where the log of a [`Process`] goes.
+pub trait Log {
+    /// What the process has logged so far.
+    fn text(&self) -> String;
+}
+
+/// The standard error of a process is its log, and the test gets each line at once.
 #[derive(Debug)]
-pub struct Process {
-    child: KillOnDrop,
+pub struct Pipes {
     unread: Receiver<String>,
-    read: Vec<String>,
+    read: RefCell<Vec<String>>,
     stdout: Option<JoinHandle<io::Result<Vec<u8>>>>,
+}
+
+impl Log for Pipes {
+    fn text(&self) -> String {
+        let mut read = self.read.borrow_mut();
+        read.extend(self.unread.try_iter());
+        read.join("\n")
+    }
+}
+
+/// All output of a process goes to a file, which is kept over restarts.
+#[derive(Debug)]
+pub struct LogFile {
+    path: PathBuf,
+    /// Where this process begins in the file.
+    start: usize,
+}
+
+impl Log for LogFile {
+    fn text(&self) -> String {
+        let bytes = fs::read(&self.path).unwrap_or_default();
+        String::from_utf8_lossy(bytes.get(self.start..).unwrap_or_default()).into_owned()
+    }
+}
+
+/// A server or another program with a log. It is killed when it is dropped.
+#[derive(Debug)]
+pub struct Process<L = Pipes> {
+    child: KillOnDrop,
+    log: L,
+}
+
+impl<L: Log> Process<L> {
+    pub fn pid(&self) -> u32 {
+        self.child.0.id()
+    }
+
+    pub fn signal(&self, which: Signal) -> Result<(), String> {
+        signal(&self.child.0, which)
+    }
+
+    /// How the process has ended; `None` while it runs.
+    pub fn status(&mut self) -> Result<Option<ExitStatus>, String> {
+        self.child.0.try_wait().map_err(|e| e.to_string())
+    }
+
+    /// Waits for at most `timeout` until the process exits, and returns the exit code as seen by a
+    /// shell.
+    pub fn wait(&mut self, timeout: Duration) -> Result<i32, String> {
+        wait_within(&mut self.child.0, timeout, Duration::from_millis(5))?
+            .ok_or_else(|| format!("the process still runs after {timeout:?}: {}", self.log_tail()))
+    }
+
+    /// The log so far.
+    pub fn log(&self) -> String {
+        self.log.text()
+    }
+
+    pub fn log_tail(&self) -> String {
+        last_lines(&self.log(), 3)
+    }
+
+    /// Checks that the log contains a string. The error is the end of the log.
+    pub fn has_logged(&self, text: &str) -> Result<(), String> {
+        if self.log().contains(text) { Ok(()) } else { Err(self.log_tail()) }
+    }
+
+    /// Waits until the log contains a string. A line may appear later than the response that it
+    /// belongs to.
+    pub fn wait_for_log(&self, text: &str) -> Result<(), String> {
+        LOG_WAIT.until(&format!("{text:?} in the log"), || self.has_logged(text))
+    }
+}
+
+impl Process<LogFile> {
+    /// Starts a command as [`log_to`] prepares it, and creates the directory of its log.
+    pub fn spawn_to(log: &Path, command: &mut Command) -> Result<Self, String> {
+        if let Some(parent) = log.parent() {
+            fs::create_dir_all(parent).map_err(|e| format!("{}: {e}", parent.display()))?;
+        }
+        let start = fs::metadata(log).map_or(0, |metadata| metadata.len() as usize);
+        let child = KillOnDrop::spawn(log_to(log, command)?)?;
+        Ok(Self { child, log: LogFile { path: log.to_owned(), start } })
+    }
+
+    pub fn log_path(&self) -> &Path {
+        &self.log.path
+    }
 }
 
 impl Process {
     pub fn spawn(command: &mut Command) -> Result<Self, String> {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = KillOnDrop::spawn(command)?;
-        let stderr = BufReader::new(child.0.stderr.take().ok_or("no stderr")?);
-        let stdout = read_in_background(child.0.stdout.take().ok_or("no stdout")?);
-        let (sender, unread) = mpsc::channel();
-        thread::spawn(move || {
-            stderr.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
-        });
-        Ok(Self { child, unread, read: Vec::new(), stdout: Some(stdout) })
-    }
-
-    pub fn pid(&self) -> u32 {
-        self.child.0.id()
+        let unread = lines_of(child.0.stderr.take().ok_or("no stderr")?);
+        let stdout = Some(read_in_background(child.0.stdout.take().ok_or("no stdout")?));
+        Ok(Self { child, log: Pipes { unread, read: RefCell::default(), stdout } })
     }
 
     /// Reads the log up to the next line that is wanted; `None` if the log ends before. If neither
@@ -135,12 +241,13 @@ impl Process {
     ) -> Result<Option<&str>, String> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            match self.unread.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            match self.log.unread.recv_timeout(timeout) {
                 Ok(line) => {
                     let is_found = is_match(&line);
-                    self.read.push(line);
+                    self.log.read.get_mut().push(line);
                     if is_found {
-                        return Ok(self.read.last().map(String::as_str));
+                        return Ok(self.log.read.get_mut().last().map(String::as_str));
                     }
                 }
                 Err(RecvTimeoutError::Disconnected) => return Ok(None),
@@ -151,26 +258,16 @@ impl Process {
         }
     }
 
-    /// Reads all lines that have arrived, and returns the log so far.
-    pub fn log(&mut self) -> String {
-        self.read.extend(self.unread.try_iter());
-        self.read.join("\n")
-    }
-
-    pub fn signal(&self, which: Signal) -> Result<(), String> {
-        signal(&self.child.0, which)
-    }
-
     /// Waits until the process has exited.
     pub fn finish(&mut self) -> Result<End, String> {
         let what = "the end of the process";
         self.read_until(what, |_| false)?;
         let wait = Wait::new(PATIENCE).every(END_INTERVAL);
-        let status = wait.until(what, || self.child.0.try_wait().transpose())?;
-        let status = status.map_err(|e| e.to_string())?;
-        let stdout = self.stdout.take().map(|reader| join_reader(reader, "stdout")).transpose()?;
+        let status = wait.until(what, || self.status().transpose())??;
+        let stdout =
+            self.log.stdout.take().map(|reader| join_reader(reader, "stdout")).transpose()?;
         let stdout = String::from_utf8_lossy(&stdout.unwrap_or_default()).into_owned();
-        Ok(End { status, lines: std::mem::take(&mut self.read), stdout })
+        Ok(End { status, lines: self.log.read.take(), stdout })
     }
 }
 

@@ -11,11 +11,11 @@ use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use futures_util::StreamExt as _;
 use futures_util::future::{join_all, try_join_all};
 use futures_util::stream::FuturesUnordered;
-use harness::grpc::{Stream, lock_request};
+use harness::grpc::lock_request;
 use tokio::time::sleep;
 
 use crate::Result;
-use crate::client::{Client, block_on, text};
+use crate::client::{Client, block_on};
 use crate::story::{Burst, Call, GRANTS_PER_SECOND, Kind, LARGE_BYTES, LEASES_PER_STREAM, Route};
 use crate::twin::{LONG_LEASE, LONG_TTL_SECONDS, ROOT, Twin};
 
@@ -151,8 +151,7 @@ impl BurstRun {
         let client = self.client(number);
         let count = self.burst.count.div_ceil(self.burst.connections);
         let prefix = format!("{}/", self.id(number));
-        let mut stream: Stream<pb::WatchRequest, pb::WatchResponse> =
-            client.stream(Rpc::Watch).await?;
+        let mut stream = client.stream(Rpc::Watch).await?;
         for watcher in 0..count {
             let create = pb::WatchCreateRequest {
                 key: format!("{prefix}{watcher}").into(),
@@ -160,15 +159,15 @@ impl BurstRun {
                 ..Default::default()
             };
             let request_union = Some(RequestUnion::CreateRequest(create));
-            stream.send(&pb::WatchRequest { request_union }, false).map_err(text)?;
+            stream.send(&pb::WatchRequest { request_union }, false)?;
         }
         for _ in 0..count {
-            let response = stream.next().await.map_err(text)?;
+            let response: pb::WatchResponse = stream.next().await?;
             ensure(response.created && !response.canceled, "a watcher is refused")?;
         }
         client.put(format!("{prefix}last"), SMALL_BYTES).await?;
         for _ in 0..count {
-            let response = stream.next().await.map_err(text)?;
+            let response: pb::WatchResponse = stream.next().await?;
             ensure(response.events.len() == 1, "a watcher has not had its event")?;
         }
         Ok(())
@@ -178,8 +177,7 @@ impl BurstRun {
     /// their TTL.
     async fn keep_leases(&self, number: usize, streams: usize) -> Result {
         let client = self.client(number);
-        let mut stream: Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> =
-            client.stream(Rpc::LeaseKeepAlive).await?;
+        let mut stream = client.stream(Rpc::LeaseKeepAlive).await?;
         let ids = (number..self.burst.count).step_by(streams).map(|lease| self.id(lease));
         let mut remaining: HashMap<i64, u32> = ids.map(|id| (id, KEEP_ALIVES_PER_TTL)).collect();
         let mut waits: FuturesUnordered<_> =
@@ -187,10 +185,10 @@ impl BurstRun {
         while !remaining.is_empty() {
             tokio::select! {
                 Some(due) = waits.next() => {
-                    stream.send(&pb::LeaseKeepAliveRequest { id: due? }, false).map_err(text)?;
+                    stream.send(&pb::LeaseKeepAliveRequest { id: due? }, false)?;
                 }
                 response = stream.next() => {
-                    let pb::LeaseKeepAliveResponse { id, ttl, .. } = response.map_err(text)?;
+                    let pb::LeaseKeepAliveResponse { id, ttl, .. } = response?;
                     ensure(ttl > 0, "a lease is lost")?;
                     let keep_alives = remaining.remove(&id).ok_or("an answer has no renewal")? - 1;
                     if keep_alives > 0 {

@@ -7,11 +7,10 @@ use api::etcdserverpb as pb;
 use api::json;
 use api::schema::ROUTES;
 use api::service::Rpc;
-use harness::grpc::{Address, Channel, Stream};
+use harness::grpc::{Address, Call, Channel, put_request};
 use prost::Message;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::Result;
@@ -22,7 +21,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs clients on this thread. Their connections are closed afterwards.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(text)?;
+    let runtime = harness::runtime()?;
     let work = Box::pin(work);
     let ended = runtime.block_on(async { timeout(TIMEOUT, work).await });
     ended.map_err(|_| format!("not over after {TIMEOUT:?}"))?
@@ -40,7 +39,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn connect(address: Address, uses_gateway: bool) -> Result<Self> {
-        let channel = Box::pin(Channel::connect_to(&address)).await.map_err(text)?;
+        let channel = Box::pin(Channel::connect_to(&address)).await?;
         Ok(Self { channel, gateway: uses_gateway.then_some(address.place) })
     }
 
@@ -61,18 +60,13 @@ impl Client {
         self.call(rpc, request).await
     }
 
-    pub(crate) async fn stream<Q: Message, A: Message + Default>(
-        &self,
-        rpc: Rpc,
-    ) -> Result<Stream<Q, A>> {
-        self.channel.stream(rpc.method().path).await.map_err(text)
+    pub(crate) async fn stream(&self, rpc: Rpc) -> Result<Call> {
+        Ok(self.channel.stream(rpc.method().path).await?)
     }
 
     /// Writes a value of this size, and returns its revision.
     pub(crate) async fn put(&self, key: String, bytes: usize) -> Result<i64> {
-        let value = vec![b'v'; bytes].into();
-        let request = pb::PutRequest { key: key.into(), value, ..Default::default() };
-        let response: pb::PutResponse = self.call(Rpc::KvPut, &request).await?;
+        let response: pb::PutResponse = self.call(Rpc::KvPut, &put_request(&key, bytes)).await?;
         Ok(response.header.unwrap_or_default().revision)
     }
 

@@ -113,9 +113,7 @@ fn run(options: Options) -> Result<bool> {
             outcome.case(cell.name, Err(format!("{reason}\n  {repro_hint}")));
         }
     }
-    outcome.print_skipped();
-    outcome.print_total("twins", started_at);
-    Ok(outcome.success())
+    Ok(outcome.finish("twins", started_at))
 }
 
 /// How to repeat a failure. `extra_args` are the options that narrow it down within its cell.

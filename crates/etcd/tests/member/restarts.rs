@@ -86,7 +86,7 @@ fn a_signal_ends_a_standby_that_has_accepted_a_failover() {
     let mut cluster = with_learner("restart-signal", &[]);
     cluster.insert(1, standby(&cluster, 1).start());
     cluster.take(0).kill();
-    let mut command = must(Process::spawn(&mut failover_command(&cluster)));
+    let command = must(Process::spawn(&mut failover_command(&cluster)));
     let record = cluster.data(1).join("member/takeover");
     eventually("the record", || if record.exists() { Ok(()) } else { Err(command.log()) });
     assert_eq!(cluster.take(1).terminate().signal(), Some(15));

@@ -1,12 +1,12 @@
 //! Prometheus as the scraper of members.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::fs::{self};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use harness::process::KillOnDrop;
+use harness::process::{LogFile, Process};
 use harness::prometheus::Programs;
 use harness::server::{Member, free_port, http_page};
 use harness::wait_for;
@@ -22,8 +22,7 @@ pub(super) type Samples = BTreeMap<Labels, f64>;
 /// A running Prometheus. The `instance` of a series is the name of its member.
 pub(super) struct Prometheus {
     port: u16,
-    log: PathBuf,
-    _process: KillOnDrop,
+    process: Process<LogFile>,
 }
 
 impl Prometheus {
@@ -46,13 +45,10 @@ impl Prometheus {
         fs::create_dir_all(dir).map_err(|e| e.to_string())?;
         fs::write(dir.join("prometheus.yml"), config.to_string()).map_err(|e| e.to_string())?;
         let port = free_port();
-        let log = dir.join("prometheus.log");
         let mut command = Command::new(&programs.prometheus);
         command.current_dir(dir).arg(format!("--web.listen-address=127.0.0.1:{port}"));
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
-        let child = command.stderr(File::create(&log).map_err(|e| e.to_string())?).spawn();
-        let child = child.map_err(|e| format!("cannot run Prometheus: {e}"))?;
-        Ok(Self { port, log, _process: KillOnDrop(child) })
+        Ok(Self { port, process: Process::spawn_to(&dir.join("prometheus.log"), &mut command)? })
     }
 
     /// Waits for scrapes that begin after this call, and in which exactly `running` answer.
@@ -70,7 +66,8 @@ impl Prometheus {
         };
         wait_for(TIMEOUT, Duration::from_millis(100), poll).ok_or_else(|| {
             let targets = self.get_json("/api/v1/targets").unwrap_or_default();
-            format!("Prometheus has not scraped {running:?}: {targets}; see {}", self.log.display())
+            let log = self.process.log_path().display();
+            format!("Prometheus has not scraped {running:?}: {targets}; see {log}")
         })
     }
 

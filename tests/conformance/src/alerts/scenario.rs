@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use harness::grpc::{Channel, Failure};
+use harness::grpc::{self, Channel, Failure, put_request};
 use harness::prometheus::Programs;
 use harness::server::{Member, http_page};
 use harness::{Cluster, Wait};
@@ -72,10 +72,8 @@ impl Scenario {
     ) -> Result<Self> {
         let members: Vec<_> =
             names.iter().map(|name| Member::named(name, dir.join(name))).collect();
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         Ok(Self {
-            runtime: runtime.map_err(|e| e.to_string())?,
+            runtime: harness::runtime_with(1)?,
             prometheus: Prometheus::start(programs, dir, &members, metrics)?,
             cluster: Cluster::found(binary, members, &["--metrics=extensive".to_owned()])?,
             conditions: Vec::new(),
@@ -131,7 +129,7 @@ impl Scenario {
         self.retry::<()>(0, "KV/DeleteRange", &delete)?;
         // Only later commits release the pages that a compaction has freed.
         WAIT.until("free space", || {
-            let put: pb::PutResponse = self.call(0, "KV/Put", &put("later", 1)).ok()?;
+            let put: pb::PutResponse = self.call(0, "KV/Put", &put_request("later", 1)).ok()?;
             let compact = pb::CompactionRequest { revision: put.header?.revision, physical: true };
             self.call::<()>(0, "KV/Compact", &compact).ok()?;
             self.status(0).ok().filter(|status| status.db_size_in_use * 2 < status.db_size)
@@ -210,14 +208,10 @@ impl Scenario {
         method: &str,
         request: &impl Message,
     ) -> std::result::Result<A, Failure> {
-        self.runtime.block_on(async {
-            let call = async {
-                let channel = Channel::connect(&self.cluster.endpoint(member)).await?;
-                channel.unary(&format!("/etcdserverpb.{method}"), request).await
-            };
-            let result = tokio::time::timeout(TIMEOUT, call).await;
-            result.map_err(|_| Failure::Broken(format!("no answer to {method}")))?
-        })
+        let call = grpc::call(self.cluster.endpoint(member).into(), method, request, TIMEOUT);
+        self.runtime
+            .block_on(call)
+            .ok_or_else(|| Failure::Broken(format!("no answer to {method}")))?
     }
 
     /// Retries a call until it succeeds.
@@ -261,12 +255,12 @@ impl Scenario {
     fn ordinary_requests(&self) -> Result {
         let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
         for member in 0..self.cluster.size() {
-            self.call::<()>(member, "KV/Put", &put("k", 10)).map_err(|e| e.to_string())?;
-            self.call::<()>(member, "KV/Range", &range).map_err(|e| e.to_string())?;
+            self.call::<()>(member, "KV/Put", &put_request("k", 10))?;
+            self.call::<()>(member, "KV/Range", &range)?;
             let future = pb::RangeRequest { revision: 1 << 40, ..range.clone() };
             let invalid_requests = [
-                self.call::<()>(member, "KV/Put", &put("", 10)),
-                self.call(member, "KV/Put", &pb::PutRequest { lease: 404, ..put("k", 10) }),
+                self.call::<()>(member, "KV/Put", &put_request("", 10)),
+                self.call(member, "KV/Put", &pb::PutRequest { lease: 404, ..put_request("k", 10) }),
                 self.call(member, "KV/Range", &future),
             ];
             if invalid_requests.iter().any(std::result::Result::is_ok) {
@@ -279,8 +273,7 @@ impl Scenario {
     fn move_leader(&self) -> Result {
         let leader = self.leader()?;
         let target_id = self.id((leader + 1) % 3).ok_or("a member has no id")?;
-        self.call::<()>(leader, "Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id })
-            .map_err(|e| e.to_string())?;
+        self.call::<()>(leader, "Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id })?;
         self.leader().map(drop)
     }
 
@@ -301,12 +294,12 @@ impl Scenario {
         let target = count(received)? + FAILED_WRITES as f64;
         let wait_for_all =
             |name| WAIT.until(name, || count(name).ok().filter(|now| *now >= target));
-        let channel = self.runtime.block_on(Channel::connect(&self.cluster.endpoint(0)));
-        let channel = Arc::new(channel.map_err(|e| e.to_string())?);
+        let channel = Arc::new(self.runtime.block_on(Channel::connect(&self.cluster.endpoint(0)))?);
         let mut writes = JoinSet::new();
         for channel in vec![channel; FAILED_WRITES] {
-            let write =
-                async move { channel.unary::<_, ()>("/etcdserverpb.KV/Put", &put("k", 1)).await };
+            let write = async move {
+                channel.unary::<()>("/etcdserverpb.KV/Put", &put_request("k", 1)).await
+            };
             writes.spawn_on(write, self.runtime.handle());
         }
         wait_for_all(received)?;
@@ -321,7 +314,7 @@ impl Scenario {
     fn fill(&self, keys: std::ops::Range<usize>) -> Result {
         let size = keys.end as i64 * 1_000_000;
         for number in keys {
-            self.retry::<()>(0, "KV/Put", &put(&key(number), 1_000_000))?;
+            self.retry::<()>(0, "KV/Put", &put_request(&key(number), 1_000_000))?;
         }
         WAIT.until("commit", || self.status(0).ok().filter(|status| status.db_size > size))
             .map(drop)
@@ -330,12 +323,4 @@ impl Scenario {
 
 fn key(number: usize) -> String {
     format!("key{number:03}")
-}
-
-fn put(key: &str, bytes: usize) -> pb::PutRequest {
-    pb::PutRequest {
-        key: key.to_owned().into(),
-        value: vec![0; bytes].into(),
-        ..Default::default()
-    }
 }

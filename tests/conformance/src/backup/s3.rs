@@ -2,13 +2,13 @@
 //! a versioned and a locked bucket. etcd must serve the cluster's keys from each restored
 //! directory.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
-use harness::process::{self, KillOnDrop};
+use harness::process::{self, Process};
 use harness::seaweed::Seaweed;
 use harness::server::{Member, Server};
 use harness::{Outcome, run_parallel, wait_for};
@@ -97,10 +97,8 @@ impl Fixture<'_> {
     fn record(&self, member: &Member) -> Result<serde_json::Value> {
         let mut follow =
             self.backup("follow --recipients-file recipients --flush-interval 100ms --work-dir .");
-        follow
-            .args(["--endpoints", &member.endpoint()])
-            .stderr(File::create(self.dir.join("follower.log"))?);
-        let follower = KillOnDrop::spawn(&mut follow)?;
+        follow.args(["--endpoints", &member.endpoint()]);
+        let follower = Process::spawn_to(&self.dir.join("follower.log"), &mut follow)?;
         self.wait_for(0, 1)?;
         for revision in 2..=8 {
             self.etcdctl(member, &format!("put key-{} value-{revision}", revision % 5))?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use client::{Client, Config, Delete, KeyValue, Put};
 use harness::server::Member;
 use jiff::Timestamp;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use super::{Result, TIMEOUT};
@@ -28,7 +28,7 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) fn new(members: &[Member], pause: Duration) -> Result<Self> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let runtime = harness::runtime()?;
         let wait = Duration::from_millis(10);
         let config = Config::new(members.iter().map(Member::endpoint))
             .timeout(TIMEOUT)

@@ -6,7 +6,6 @@ use std::thread;
 use client::{Client, Config};
 use harness::server::http_post;
 use serde_json::Value;
-use tokio::runtime::Builder;
 
 use super::Result;
 use super::fixture::{Fixture, Report, WAIT, text};
@@ -104,9 +103,7 @@ pub(super) fn while_writing<T>(url: &str, bytes: usize, work: impl FnOnce() -> T
         }
     };
     thread::scope(|scope| {
-        scope.spawn(|| {
-            Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(write())
-        });
+        scope.spawn(|| harness::runtime().expect("a runtime").block_on(write()));
         let result = work();
         is_done.store(true, Ordering::Relaxed);
         result

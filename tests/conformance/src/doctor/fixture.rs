@@ -8,7 +8,7 @@ use client::{Client, Config};
 use harness::server::Member;
 use harness::{Cluster, Wait, process};
 use serde_json::Value;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
 use super::Result;
 
@@ -28,7 +28,8 @@ pub(super) struct Fixture {
     /// The variables of `etcdctl`.
     pub(super) variables: Vec<(&'static str, String)>,
     pub(super) runtime: Runtime,
-    passed: usize,
+    /// The number of cases that have passed.
+    pub(super) passed: usize,
 }
 
 /// The doctor's output.
@@ -90,14 +91,9 @@ impl Fixture {
             cluster: Cluster::new(binary, [], 3 * TIMEOUT),
             endpoints: String::new(),
             variables: Vec::new(),
-            runtime: Builder::new_current_thread().enable_all().build().expect("a runtime"),
+            runtime: harness::runtime().expect("a runtime"),
             passed: 0,
         }
-    }
-
-    /// Stops the members, and returns the number of cases that have passed.
-    pub(super) fn finish(self) -> usize {
-        self.passed
     }
 
     pub(super) fn member(&self, name: &str) -> Member {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use harness::server::{Member, free_port};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 use super::Result;
@@ -19,8 +18,7 @@ const PROBE: &str = "/raft/probing";
 const VICTIM: usize = 2;
 
 pub(super) fn slow_and_cut(fixture: &mut Fixture) -> Result {
-    let proxies = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let proxies = proxies.map_err(|e| e.to_string())?;
+    let proxies = harness::runtime_with(1)?;
     let (cut, victim) = watch::channel(None);
     let members: Vec<Member> = ["a", "b", "c"].map(|name| fixture.member(name)).to_vec();
     fixture.prepare(members.clone(), Vec::new());

@@ -1,9 +1,10 @@
 //! Members that run out of disk space or file descriptors, or have a slow disk.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use client::EtcdError;
-use harness::process::{self, KillOnDrop};
+use harness::injection::Injection;
+use harness::process::{self};
 use tokio::task::JoinSet;
 
 use super::Result;
@@ -70,11 +71,8 @@ fn fill(fixture: &Fixture) -> Result {
 
 pub(super) fn host(fixture: &mut Fixture) -> Result {
     fixture.start(&["a"], &[])?;
-    let pid = fixture.cluster.try_server(0)?.pid().to_string();
-    let mut strace = Command::new("strace");
-    strace.args(["-f", "-p", &pid, "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
-    strace.args(["-e", "inject=fsync,fdatasync:delay_enter=200000"]).stderr(Stdio::null());
-    let strace = KillOnDrop::spawn(&mut strace)?;
+    let pid = fixture.cluster.try_server(0)?.pid();
+    let strace = Injection::start(pid, "fsync,fdatasync", "delay_enter=200000")?;
     while_writing(&fixture.cluster.member(0).client_url(), 1, || {
         fixture.expect_finding("disk", "warning", "the disk of a is slow")
     })?;
@@ -91,7 +89,8 @@ pub(super) fn host(fixture: &mut Fixture) -> Result {
         if open > leaked.len() { Ok(open * 100 / 85) } else { Err(format!("{open} are open")) }
     })?;
     let mut prlimit = Command::new("prlimit");
-    process::succeed(prlimit.args(["--pid", &pid, &format!("--nofile={limit}")]), TIMEOUT)?;
+    prlimit.args(["--pid", &pid.to_string(), &format!("--nofile={limit}")]);
+    process::succeed(&mut prlimit, TIMEOUT)?;
     fixture
         .expect_finding("descriptors", "warning", "a is running out of file descriptors")
         .map(drop)

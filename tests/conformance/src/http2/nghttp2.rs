@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use harness::Outcome;
+use harness::grpc::{frame, put_request};
 use harness::process::{self, Output};
 use harness::server::{Member, Server};
 use prost::Message;
@@ -55,14 +56,9 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let member = Member::new(work.join("nghttp2"));
     let server = Server::start(quorate, &member, &[])?;
     let bench = Bench { endpoint: server.endpoint(), work };
-    let put = |key: &'static str, value: Vec<u8>| pb::PutRequest {
-        key: key.into(),
-        value: value.into(),
-        ..pb::PutRequest::default()
-    };
     bench.write("range", &pb::RangeRequest { key: "key".into(), ..pb::RangeRequest::default() })?;
-    bench.write("put", &put("key", vec![b'v'; VALUE_BYTES]))?;
-    bench.write("small", &put("load", b"value".to_vec()))?;
+    bench.write("put", &put_request("key", VALUE_BYTES))?;
+    bench.write("small", &put_request("load", 5))?;
     outcome.case("nghttp: put", bench.nghttp(PUT, "put", &[]).and_then(|out| all_ok(&out, 1)));
     for (name, options, requests) in RUNS {
         let result = bench.nghttp(RANGE, "range", options).and_then(|output| {
@@ -109,11 +105,7 @@ struct Bench<'a> {
 impl Bench<'_> {
     /// Writes a message to a file, as a gRPC frame.
     fn write(&self, name: &str, message: &impl Message) -> Result<(), String> {
-        let message = message.encode_to_vec();
-        let mut frame = vec![0];
-        frame.extend_from_slice(&(message.len() as u32).to_be_bytes());
-        frame.extend_from_slice(&message);
-        fs::write(self.work.join(name), frame).map_err(|e| format!("{name}: {e}"))
+        fs::write(self.work.join(name), frame(message)).map_err(|e| format!("{name}: {e}"))
     }
 
     fn url(&self, path: &str) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use harness::grpc::{Channel, Failure, Stream};
+use harness::grpc::{Call, Channel, Failure, put_request};
 use harness::process::Signal;
 use harness::server::{Member, Server, http, http_get};
 use harness::{Cluster, Wait};
@@ -36,9 +36,7 @@ pub(super) struct Observations {
 
 /// Runs the whole scenario with one server.
 pub(super) fn run(binary: &Path, dir: &Path) -> Result<Observations, String> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(|e| e.to_string())?;
+    let runtime = harness::runtime_with(2)?;
     let mut cluster = Cluster::new(binary, [], TIMEOUT);
     cluster.flags = FLAGS.map(str::to_owned).to_vec();
     let mut scenario = Scenario {
@@ -65,22 +63,13 @@ struct Scenario {
     observations: Observations,
 }
 
-/// The ID of a member, and that of the leader that it reports.
-struct MemberIds {
-    id: u64,
-    leader: u64,
-}
-
 /// The error message of a failed RPC.
 fn failed(what: &str) -> impl FnOnce(Failure) -> String {
     move |failure| format!("{what}: {failure}")
 }
 
 /// Opens a streaming RPC.
-async fn open<Q: Message, A: Message + Default>(
-    channel: &Channel,
-    method: &str,
-) -> Result<Stream<Q, A>, String> {
+async fn open(channel: &Channel, method: &str) -> Result<Call, String> {
     channel.stream(&format!("/etcdserverpb.{method}")).await.map_err(failed(method))
 }
 
@@ -108,7 +97,7 @@ impl Scenario {
         }
         for &index in indexes {
             self.cluster.wait_healthy(index)?;
-            let id = self.status(index).await?.id;
+            let id = self.header(index).await?.member_id;
             self.ids.insert(format!("{id:x}"));
         }
         Ok(())
@@ -165,14 +154,12 @@ impl Scenario {
         }
     }
 
-    /// The IDs of a member and of its leader.
-    async fn status(&self, index: usize) -> Result<MemberIds, String> {
-        let status: pb::StatusResponse =
-            self.call(index, "Maintenance/Status", &pb::StatusRequest::default()).await?;
-        Ok(MemberIds {
-            id: status.header.map_or(0, |header| header.member_id),
-            leader: status.leader,
-        })
+    async fn status(&self, index: usize) -> Result<pb::StatusResponse, String> {
+        self.call(index, "Maintenance/Status", &()).await
+    }
+
+    async fn header(&self, index: usize) -> Result<pb::ResponseHeader, String> {
+        Ok(self.status(index).await?.header.unwrap_or_default())
     }
 
     /// The member that leads, once all running members agree on it.
@@ -181,9 +168,9 @@ impl Scenario {
             let mut leaders = BTreeSet::new();
             let mut ids = BTreeMap::new();
             for index in self.cluster.running() {
-                let MemberIds { id, leader } = self.status(index).await.ok()?;
-                ids.insert(id, index);
-                leaders.insert(leader);
+                let status = self.status(index).await.ok()?;
+                ids.insert(status.header.unwrap_or_default().member_id, index);
+                leaders.insert(status.leader);
             }
             let leader = leaders.pop_first().filter(|_| leaders.is_empty())?;
             ids.get(&leader).copied()
@@ -192,15 +179,15 @@ impl Scenario {
     }
 
     async fn put(&self, index: usize, key: &str, value: usize) -> Result<(), String> {
-        let request = put(key, value);
+        let request = put_request(key, value);
         self.retry::<pb::PutResponse>(index, "KV/Put", &request).await.map(drop)
     }
 
     async fn puts(&self, index: usize, count: usize, value: usize) -> Result<(), String> {
         let channel = self.channel(index).await?;
-        let request = put("many", value);
+        let request = put_request("many", value);
         for _ in 0..count {
-            let call = channel.unary::<_, pb::PutResponse>("/etcdserverpb.KV/Put", &request);
+            let call = channel.unary::<pb::PutResponse>("/etcdserverpb.KV/Put", &request);
             if with_timeout("put", call).await?.is_err() {
                 self.put(index, "many", value).await?;
             }
@@ -209,7 +196,7 @@ impl Scenario {
     }
 
     /// Opens a watch of all keys that begin with `m`, and waits until it is created.
-    async fn open_watch(&self, channel: &Channel) -> Result<WatchStream, String> {
+    async fn open_watch(&self, channel: &Channel) -> Result<Call, String> {
         let mut stream = open(channel, "Watch/Watch").await?;
         let create = pb::WatchCreateRequest {
             key: Bytes::from_static(b"m"),
@@ -252,7 +239,7 @@ impl Scenario {
         self.call::<pb::PutResponse>(
             index,
             "KV/Put",
-            &pb::PutRequest { prev_kv: true, ..put("a", 20) },
+            &pb::PutRequest { prev_kv: true, ..put_request("a", 20) },
         )
         .await?;
         let range = range("a");
@@ -260,7 +247,7 @@ impl Scenario {
         let serializable = pb::RangeRequest { serializable: true, ..range.clone() };
         self.call::<pb::RangeResponse>(index, "KV/Range", &serializable).await?;
         let op = |request| pb::RequestOp { request: Some(request) };
-        let puts = ["b", "c"].map(|key| op(Request::RequestPut(put(key, 10))));
+        let puts = ["b", "c"].map(|key| op(Request::RequestPut(put_request(key, 10))));
         let writes = pb::TxnRequest { success: puts.into(), ..pb::TxnRequest::default() };
         self.call::<pb::TxnResponse>(index, "KV/Txn", &writes).await?;
         let reads = vec![op(Request::RequestRange(range.clone())); 2];
@@ -268,8 +255,12 @@ impl Scenario {
         self.call::<pb::TxnResponse>(index, "KV/Txn", &reads).await?;
         let delete = pb::DeleteRangeRequest { key: range.key, ..pb::DeleteRangeRequest::default() };
         self.call::<pb::DeleteRangeResponse>(index, "KV/DeleteRange", &delete).await?;
-        self.expect_rejection(index, "KV/Put", &pb::PutRequest { lease: 404, ..put("a", 1) })
-            .await?;
+        self.expect_rejection(
+            index,
+            "KV/Put",
+            &pb::PutRequest { lease: 404, ..put_request("a", 1) },
+        )
+        .await?;
         self.expect_rejection(index, "KV/Put", &pb::PutRequest::default()).await
     }
 
@@ -289,12 +280,11 @@ impl Scenario {
         )?;
         receive_watch_response(&mut stream).await?;
         // The message contains bytes that are not a valid `WatchRequest`.
-        let mut broken: Stream<pb::RangeRequest, pb::WatchResponse> =
-            open(&channel, "Watch/Watch").await?;
+        let mut broken = open(&channel, "Watch/Watch").await?;
         let key = Bytes::from_static(&[0xff; 3]);
         let request = pb::RangeRequest { key, ..pb::RangeRequest::default() };
         broken.send(&request, false).map_err(failed("watch"))?;
-        match with_timeout("refusal", broken.next()).await? {
+        match with_timeout("refusal", broken.next::<pb::WatchResponse>()).await? {
             Err(_) => Ok(()),
             Ok(_) => Err("a broken message was answered".to_owned()),
         }
@@ -325,14 +315,18 @@ impl Scenario {
             let grant = pb::LeaseGrantRequest { id, ttl };
             self.call::<pb::LeaseGrantResponse>(index, "Lease/LeaseGrant", &grant).await?;
         }
-        self.call::<pb::PutResponse>(index, "KV/Put", &pb::PutRequest { lease: 2, ..put("l", 1) })
-            .await?;
+        self.call::<pb::PutResponse>(
+            index,
+            "KV/Put",
+            &pb::PutRequest { lease: 2, ..put_request("l", 1) },
+        )
+        .await?;
         let channel = self.channel(index).await?;
-        let mut stream: Stream<_, pb::LeaseKeepAliveResponse> =
-            open(&channel, "Lease/LeaseKeepAlive").await?;
+        let mut stream = open(&channel, "Lease/LeaseKeepAlive").await?;
         let keep_alive = pb::LeaseKeepAliveRequest { id: 2 };
         stream.send(&keep_alive, false).map_err(failed("keep-alive"))?;
-        with_timeout("keep-alive", stream.next()).await?.map_err(failed("keep-alive"))?;
+        let response = stream.next::<pb::LeaseKeepAliveResponse>();
+        with_timeout("keep-alive", response).await?.map_err(failed("keep-alive"))?;
         let time_to_live = pb::LeaseTimeToLiveRequest { id: 2, keys: true };
         self.call::<pb::LeaseTimeToLiveResponse>(index, "Lease/LeaseTimeToLive", &time_to_live)
             .await?;
@@ -351,20 +345,17 @@ impl Scenario {
         // The database is still large, so that the defragmentation takes a measurable time.
         let defragment = pb::DefragmentRequest {};
         self.call::<pb::DefragmentResponse>(index, "Maintenance/Defragment", &defragment).await?;
-        let status: pb::StatusResponse =
-            self.call(index, "Maintenance/Status", &pb::StatusRequest::default()).await?;
-        let revision = status.header.map_or(0, |header| header.revision);
+        let revision = self.header(index).await?.revision;
         let compact = pb::CompactionRequest { revision, physical: true };
         self.call::<pb::CompactionResponse>(index, "KV/Compact", &compact).await?;
         self.call::<pb::HashResponse>(index, "Maintenance/Hash", &pb::HashRequest {}).await?;
         let hash = pb::HashKvRequest { revision: 0 };
         self.call::<pb::HashKvResponse>(index, "Maintenance/HashKV", &hash).await?;
         let channel = self.channel(index).await?;
-        let mut stream: Stream<_, pb::SnapshotResponse> =
-            open(&channel, "Maintenance/Snapshot").await?;
+        let mut stream = open(&channel, "Maintenance/Snapshot").await?;
         stream.send(&pb::SnapshotRequest {}, true).map_err(failed("snapshot"))?;
-        while with_timeout("snapshot", stream.next()).await?.is_ok() {}
-        let member_id = self.status(index).await?.id;
+        while with_timeout("snapshot", stream.next::<pb::SnapshotResponse>()).await?.is_ok() {}
+        let member_id = self.header(index).await?.member_id;
         for action in [1, 2] {
             let alarm = pb::AlarmRequest { action, member_id, alarm: 1 };
             self.call::<pb::AlarmResponse>(index, "Maintenance/Alarm", &alarm).await?;
@@ -374,9 +365,7 @@ impl Scenario {
 
     /// Sends invalid messages and an invalid snapshot to the peer port.
     async fn broken_messages(&self, index: usize) -> Result<(), String> {
-        let status: pb::StatusResponse =
-            self.call(index, "Maintenance/Status", &pb::StatusRequest::default()).await?;
-        let cluster = status.header.map_or(0, |header| header.cluster_id);
+        let cluster = self.header(index).await?.cluster_id;
         for page in ["/raft", "/raft/snapshot"] {
             let port = self.cluster.member(index).peer_port;
             let body = "\u{ff}".repeat(8);
@@ -477,7 +466,7 @@ impl Scenario {
             self.take(other)?.kill();
         }
         let range = range("a");
-        let request = put("a", 1);
+        let request = put_request("a", 1);
         let (read, write) = tokio::join!(
             self.expect_rejection(leader, "KV/Range", &range),
             self.expect_rejection(leader, "KV/Put", &request)
@@ -495,7 +484,7 @@ impl Scenario {
     /// Adds a learner, promotes it, makes it the leader, and removes it.
     async fn learner(&mut self) -> Result<(), String> {
         let leader = self.leader().await?;
-        let voter = self.status(leader).await?.id;
+        let voter = self.header(leader).await?.member_id;
         self.expect_rejection(
             leader,
             "Cluster/MemberPromote",
@@ -556,11 +545,6 @@ impl Scenario {
     }
 }
 
-fn put(key: &str, value: usize) -> pb::PutRequest {
-    let key = Bytes::copy_from_slice(key.as_bytes());
-    pb::PutRequest { key, value: vec![b'v'; value].into(), ..pb::PutRequest::default() }
-}
-
 fn range(key: &'static str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.into(), ..pb::RangeRequest::default() }
 }
@@ -570,13 +554,12 @@ async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> Result<
     limited.map_err(|_| format!("{what}: no answer in {TIMEOUT:?}"))
 }
 
-type WatchStream = Stream<pb::WatchRequest, pb::WatchResponse>;
-
-fn send_watch_request(stream: &mut WatchStream, request: RequestUnion) -> Result<(), String> {
+fn send_watch_request(stream: &mut Call, request: RequestUnion) -> Result<(), String> {
     let request = pb::WatchRequest { request_union: Some(request) };
     stream.send(&request, false).map_err(failed("watch"))
 }
 
-async fn receive_watch_response(stream: &mut WatchStream) -> Result<(), String> {
-    with_timeout("watch", stream.next()).await?.map(drop).map_err(failed("watch"))
+async fn receive_watch_response(stream: &mut Call) -> Result<(), String> {
+    let response = with_timeout("watch", stream.next::<pb::WatchResponse>()).await?;
+    response.map(drop).map_err(failed("watch"))
 }

@@ -2,12 +2,13 @@
 //! phase are seen, too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use harness::server::http_page;
+use parking_lot::Mutex;
 
 use super::scrape::{Metadata, Scrape};
 
@@ -56,23 +57,23 @@ impl Scraper {
 
     /// Adds a member that has started. Its metrics begin at 0.
     pub(super) fn add(&self, port: u16) {
-        lock(&self.state).last.insert(port, Scrape::default());
+        self.state.lock().last.insert(port, Scrape::default());
     }
 
     /// Removes a member that is about to end.
     pub(super) fn remove(&self, port: u16) {
-        lock(&self.state).last.remove(&port);
+        self.state.lock().last.remove(&port);
     }
 
     /// The last known value of a sample of the member at `port`.
     pub(super) fn value(&self, port: u16, sample: &str) -> Option<f64> {
-        lock(&self.state).last.get(&port)?.samples.get(sample).copied()
+        self.state.lock().last.get(&port)?.samples.get(sample).copied()
     }
 
     /// Whether the member at `port` has a sample of this name with a value above 0, whatever its
     /// labels.
     pub(super) fn has(&self, port: u16, name: &str) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let Some(scrape) = state.last.get(&port) else { return false };
         let mut samples = scrape.samples.iter();
         samples.any(|(sample, value)| sample.split('{').next() == Some(name) && *value > 0.0)
@@ -86,12 +87,12 @@ impl Scraper {
     /// The samples that have changed since the last call.
     pub(super) fn take_changed(&self) -> BTreeSet<String> {
         scrape_all(&self.state, FINAL_TIMEOUT);
-        std::mem::take(&mut lock(&self.state).changed)
+        std::mem::take(&mut self.state.lock().changed)
     }
 
     /// The descriptions of all metrics seen so far.
     pub(super) fn families(&self) -> BTreeMap<String, Metadata> {
-        lock(&self.state).families.clone()
+        self.state.lock().families.clone()
     }
 }
 
@@ -105,16 +106,12 @@ impl Drop for Scraper {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn scrape_all(state: &Mutex<State>, timeout: Duration) {
-    let ports: Vec<u16> = lock(state).last.keys().copied().collect();
+    let ports: Vec<u16> = state.lock().last.keys().copied().collect();
     for port in ports {
         // A member that is down or suspended has no metrics.
         let Ok(now) = scrape(port, timeout) else { continue };
-        let mut state = lock(state);
+        let mut state = state.lock();
         let Some(last) = state.last.get_mut(&port) else { continue };
         let before = std::mem::replace(last, now.clone());
         state.changed.extend(now.changed_since(&before).map(str::to_owned));

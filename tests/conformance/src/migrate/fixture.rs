@@ -1,11 +1,10 @@
 //! A cluster whose members change their servers, and the commands that are run against it.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use harness::process::{self, KillOnDrop, Output, Signal};
+use harness::process::{self, LogFile, Output, Process, Signal};
 use harness::server::{Member, free_port, http_get};
 use harness::{Cluster, Wait};
 use serde_json::Value;
@@ -234,52 +233,41 @@ impl<'a> Fixture<'a> {
 
     /// Starts a shadow without an end, and waits for its first comparison.
     pub(super) fn start_shadow(&self) -> Result<Shadow, String> {
-        let path = self.dir.join("shadow.out");
-        let file = File::create(&path).map_err(|e| e.to_string())?;
         let mut command = self.shadow(&["--duration=0", "--interval=300ms"]);
         command.args(self.cluster.flags.iter().filter(|flag| flag.starts_with("--max-learners=")));
-        command.stdin(Stdio::null()).stdout(file.try_clone().map_err(|e| e.to_string())?);
-        let child = KillOnDrop::spawn(command.stderr(file))?;
-        let shadow = Shadow { child, path };
+        let shadow = Shadow(Process::spawn_to(&self.dir.join("shadow.out"), &mut command)?);
         shadow.wait_for_comparisons(1)?;
         Ok(shadow)
     }
 }
 
 /// A running `etcdctl migrate shadow`.
-pub(super) struct Shadow {
-    child: KillOnDrop,
-    path: PathBuf,
-}
+pub(super) struct Shadow(Process<LogFile>);
 
 impl Shadow {
-    fn text(&self) -> String {
-        fs::read_to_string(&self.path).unwrap_or_default()
-    }
-
     /// Waits for this many further comparisons with equal hashes.
     pub(super) fn wait_for_comparisons(&self, more: usize) -> Result<(), String> {
-        let count = || self.text().matches("the same hash as").count();
+        let count = || self.0.log().matches("the same hash as").count();
         let expected = count() + more;
-        WAIT.until("comparison", || ensure(count() >= expected, || self.text()))
+        WAIT.until("comparison", || ensure(count() >= expected, || self.0.log()))
     }
 
     /// The process ID of its server.
     pub(super) fn server_id(&self) -> Result<u32, String> {
-        let text = self.text();
+        let text = self.0.log();
         let id = text.split("as process ").nth(1).and_then(|rest| rest.split('.').next());
         id.and_then(|id| id.parse().ok()).ok_or(text)
     }
 
     pub(super) fn signal(self, signal: Signal) -> Result<Output, String> {
-        process::signal(&self.child.0, signal)?;
+        self.0.signal(signal)?;
         self.wait()
     }
 
     pub(super) fn wait(mut self) -> Result<Output, String> {
-        let ended = WAIT.until("its end", || self.child.0.try_wait().ok().flatten());
-        let code = ended.map_err(|reason| format!("{reason}: {}", self.text()))?.code();
-        Ok(Output { stdout: self.text().into(), stderr: Vec::new(), code: code.unwrap_or(-1) })
+        let ended = WAIT.until("its end", || self.0.status().ok().flatten());
+        let code = ended.map_err(|reason| format!("{reason}: {}", self.0.log()))?.code();
+        Ok(Output { stdout: self.0.log().into(), stderr: Vec::new(), code: code.unwrap_or(-1) })
     }
 }
 

@@ -199,7 +199,7 @@ async fn nested_put(client: &Client) -> client::Result<TxnResponse> {
 
 fn has_warned(fixture: &Fixture<'_>, text: &str) -> Result<(), String> {
     let server = fixture.cluster.try_server(running(fixture, Kind::Ours)?)?;
-    WAIT.until("a warning", || ensure(server.log().contains(text), || server.log_tail()))
+    WAIT.until("a warning", || server.has_logged(text))
 }
 
 /// The index of the first member of this kind.

@@ -1,6 +1,5 @@
 //! The whole migration, in the order that `etcdctl migrate plan` gives.
 
-use std::path::Path;
 use std::process::Command;
 
 use harness::process;
@@ -25,7 +24,7 @@ pub(super) fn migrate_and_roll_back(fixture: &mut Fixture<'_>) -> Result<(), Str
     fixture.cluster.flags = vec!["--snapshot-count=100".to_owned()];
     fixture.bootstrap(3)?;
     let record = fixture.dir.join("record");
-    let mut fill = writer(fixture, "load", &fixture.endpoints(), &record);
+    let mut fill = fixture.setup.tools.writer("load", &fixture.endpoints(), &record);
     process::succeed(fill.args(["-ops", FIRST_WRITES, "-workers", "64"]), TIMEOUT)?;
     // Hashes depend on the last compaction.
     fixture.succeed(&["compaction", "1000"])?;
@@ -63,7 +62,7 @@ pub(super) fn migrate_and_roll_back(fixture: &mut Fixture<'_>) -> Result<(), Str
     for index in 0..fixture.cluster.size() {
         let member = fixture.cluster.member(index);
         let name = format!("{} has every acknowledged write", member.name);
-        let mut verify = writer(fixture, "verify", &member.endpoint(), &record);
+        let mut verify = fixture.setup.tools.writer("verify", &member.endpoint(), &record);
         let result = process::succeed(&mut verify, TIMEOUT).map(drop);
         fixture.case(&name, result);
     }
@@ -186,10 +185,4 @@ pub(super) fn pin_version_under_etcd_leader(fixture: &mut Fixture<'_>) -> Result
     let result = WAIT.until("higher version", || fixture.has_version("3.7"));
     fixture.case("without the setting, the version rises", result);
     Ok(())
-}
-
-pub(super) fn writer(fixture: &Fixture<'_>, verb: &str, endpoints: &str, record: &Path) -> Command {
-    let mut command = Command::new(fixture.setup.tools.bin("writer"));
-    command.args([verb, "-endpoint", endpoints, "-record"]).arg(record);
-    command
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use harness::process;
 
 use super::fixture::{ALLOW_UNSAFE, Fixture, TIMEOUT, WAIT, expect};
-use super::rolling::{replace_with_new_member, writer};
+use super::rolling::replace_with_new_member;
 use crate::scenario::{Kind, ensure};
 
 /// Unpacks the package `etcd-server` of this machine's distribution into `dir`, unless that is
@@ -74,14 +74,14 @@ fn replace_all(fixture: &mut Fixture<'_>, kind: Kind, flags: &[&str]) -> Result<
 }
 
 fn write(fixture: &Fixture<'_>, record: &Path, seed: &str) -> Result<(), String> {
-    let mut load = writer(fixture, "load", &fixture.endpoints(), record);
+    let mut load = fixture.setup.tools.writer("load", &fixture.endpoints(), record);
     process::succeed(load.args(["-ops", "500", "-persist", "-seed", seed]), TIMEOUT).map(drop)
 }
 
 /// Checks that each member has every acknowledged write.
 fn verify(fixture: &Fixture<'_>, record: &Path) -> Result<(), String> {
     fixture.cluster.servers().try_for_each(|server| {
-        let mut verify = writer(fixture, "verify", &server.endpoint(), record);
+        let mut verify = fixture.setup.tools.writer("verify", &server.endpoint(), record);
         process::succeed(&mut verify, TIMEOUT).map(drop)
     })
 }

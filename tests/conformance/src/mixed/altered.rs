@@ -115,11 +115,9 @@ impl Fixture<'_> {
             })
         })?;
         let end = format!(r#""finished scheduled compaction","compact-revision":{revision},"#);
-        self.cluster.servers().try_for_each(|server| {
-            WAIT.until("end of the compaction", || {
-                ensure(server.log().contains(&end), || server.log_tail())
-            })
-        })
+        self.cluster
+            .servers()
+            .try_for_each(|server| WAIT.until("end of the compaction", || server.has_logged(&end)))
     }
 
     fn expect_startup_failure(&mut self, index: usize, id: u64) -> Result<(), String> {

@@ -11,11 +11,12 @@ use std::process::Command;
 
 use client::{Client, Config, Delete, Put};
 use harness::Outcome;
-use harness::process::KillOnDrop;
-use tokio::runtime::{Builder, Runtime};
+use harness::process::Process;
+use harness::server::restore_as;
+use tokio::runtime::Runtime;
 
 use super::{Fixture, Scenario, TIMEOUT, WAIT, finish, run_scenarios};
-use crate::scenario::{Kind, RELEASE_35, ensure, restore_as};
+use crate::scenario::{Kind, RELEASE_35, ensure};
 use crate::{Setup, backup};
 
 /// So many documents of this length are written twice, after a few small settings. A compaction
@@ -123,9 +124,7 @@ impl Fixture<'_> {
         WAIT.until("addition", || self.etcdctl(leader, &["member", "add", &member.name, &peers]))?;
         self.cluster.start(index, &["--initial-cluster-state=existing"])?;
         let server = self.cluster.try_server(index)?;
-        WAIT.until("a snapshot", || {
-            ensure(server.log().contains("applied snapshot"), || server.log_tail())
-        })?;
+        WAIT.until("a snapshot", || server.has_logged("applied snapshot"))?;
         Ok(index)
     }
 
@@ -160,10 +159,9 @@ impl Fixture<'_> {
 
 /// Runs `etcdutl backup follow` until the store includes the present.
 fn follow(tool: &Path, endpoint: &str, store: &Path) -> Result {
-    let log = std::fs::File::create(store.with_extension("log"))?;
     let mut follow = Command::new(tool);
     follow.args(["backup", "follow", "--flush-interval=100ms", "--endpoints", endpoint]).arg(store);
-    let _follower = KillOnDrop::spawn(follow.stderr(log))?;
+    let _follower = Process::spawn_to(&store.with_extension("log"), &mut follow)?;
     backup::wait_for_backup(tool, store)
 }
 
@@ -179,7 +177,7 @@ struct Keys {
 impl Keys {
     fn new(endpoint: &str) -> Result<Self> {
         // A stopping etcd waits for seconds unless the connection answers, also between two calls.
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let runtime = harness::runtime_with(1)?;
         let client = connect(&runtime, endpoint)?;
         Ok(Self { client, runtime, expected: BTreeMap::new(), revision: 0 })
     }

@@ -1,10 +1,8 @@
 //! Tests a mixed cluster with peer TLS.
 
-use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use harness::authority;
+use harness::certificates::Certificates;
 use transport::{Call, PeerUrl, Tls};
 
 use super::{Fixture, Kind};
@@ -12,43 +10,13 @@ use super::{Fixture, Kind};
 /// The timeout for a response of a running member.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A certificate authority. Its directory contains its own certificate in `ca.crt`, and one for all
-/// members in `peer.crt` and `peer.key`.
-struct Authority {
-    dir: PathBuf,
-}
-
-impl Authority {
-    fn new(dir: PathBuf) -> Result<Self, String> {
-        fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-        let ca = authority::Authority::new("authority");
-        let (peer, key) = ca.sign(&authority::params("peer", &["127.0.0.1"]));
-        for (name, pem) in [("ca.crt", ca.pem), ("peer.crt", peer), ("peer.key", key)] {
-            let path = dir.join(name);
-            fs::write(&path, pem).map_err(|e| format!("{}: {e}", path.display()))?;
-        }
-        Ok(Self { dir })
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        self.dir.join(name)
-    }
-
-    /// The flags with which members use these certificates.
-    fn flags(&self) -> Vec<String> {
-        let files = [("cert", "peer.crt"), ("key", "peer.key"), ("trusted-ca", "ca.crt")]
-            .map(|(flag, name)| format!("--peer-{flag}-file={}", self.file(name).display()));
-        files.into_iter().chain(["--peer-client-cert-auth".to_owned()]).collect()
-    }
-
-    /// A client with a certificate from this CA, which trusts certificates of `trusted`.
-    fn client(&self, trusted: &Self) -> Result<Tls, String> {
-        let mut options = tls::Options::default();
-        options.cert = Some(self.file("peer.crt"));
-        options.key = Some(self.file("peer.key"));
-        options.trusted_ca = Some(trusted.file("ca.crt"));
-        Tls::new(&options).map_err(|e| e.to_string())
-    }
+/// A client that presents the certificate `name`, and trusts those of the members.
+fn client(certificates: &Certificates, name: &str) -> Result<Tls, String> {
+    let mut options = tls::Options::default();
+    options.cert = Some(certificates.crt(name));
+    options.key = Some(certificates.key(name));
+    options.trusted_ca = Some(certificates.crt("ca"));
+    Tls::new(&options).map_err(|e| e.to_string())
 }
 
 /// Requests `/version` at the peer port, and returns the status of the response.
@@ -63,10 +31,9 @@ impl Fixture<'_> {
     /// Lets each kind lead, reject clients with foreign certificates, and send a snapshot to the
     /// other.
     pub(super) fn run_with_peer_tls(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
-        let authority = Authority::new(self.dir.join("authority"))?;
-        let untrusted = Authority::new(self.dir.join("stranger"))?;
-        let clients = [authority.client(&authority)?, untrusted.client(&authority)?];
-        self.cluster.flags.extend(authority.flags());
+        let certificates = Certificates::make(&self.dir.join("certificates"))?;
+        let clients = [client(&certificates, "server")?, client(&certificates, "stranger")?];
+        self.cluster.flags.extend(certificates.peer_flags());
         self.peer_scheme = "https";
         self.bootstrap(&kinds)?;
         let etcd = 0;

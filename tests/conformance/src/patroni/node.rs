@@ -9,8 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use harness::certificates::Certificates;
-use harness::process::{self, Signal};
-use harness::server::{free_port, http_get, http_post, log_to};
+use harness::process::{self, Signal, log_to};
+use harness::server::{free_port, http_get, http_post};
 
 use super::{PATRONI, SCOPE, WAIT, run_command};
 

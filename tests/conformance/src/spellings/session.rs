@@ -29,8 +29,7 @@ pub(super) struct Session {
 impl Session {
     pub(super) async fn open(endpoint: String) -> Result<Self, String> {
         let address = Address { login: Some([ROOT, ROOT]), ..endpoint.into() };
-        let channel = Channel::connect_to(&address).await.map_err(|reason| reason.to_string())?;
-        Ok(Self { channel })
+        Ok(Self { channel: Channel::connect_to(&address).await? })
     }
 
     /// Sends bytes as a request. Returns the text of the error if the member answers with one.

@@ -38,9 +38,8 @@ impl Collector {
         command
             .args(["-listen", address])
             .args(rejections.iter().flat_map(|code| ["-refuse", code]));
-        let child = command.stdin(Stdio::piped()).stdout(file).spawn();
-        let child = child.map_err(|e| format!("cannot run {}: {e}", binary.display()))?;
-        let collector = Self { output, _process: KillOnDrop(child) };
+        let child = KillOnDrop::spawn(command.stdin(Stdio::piped()).stdout(file))?;
+        let collector = Self { output, _process: child };
         collector.wait("start", || collector.output().contains("listening\n").then_some(()))?;
         Ok(collector)
     }

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::{PutRequest, PutResponse};
-use harness::grpc::{Channel, Failure};
+use api::etcdserverpb::PutResponse;
+use harness::grpc::{Channel, Failure, put_request};
 use harness::process;
 
 use super::sites::{SECONDARY, Sites};
@@ -30,14 +30,13 @@ pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
     for number in SECONDARY {
         lower_priority(with.cluster.try_server(number)?.pid())?;
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|e| e.to_string())?;
+    let runtime = harness::runtime()?;
     let mut rounds = [Vec::new(), Vec::new()];
     for round in 0..ROUNDS {
         for side in [round % 2, 1 - round % 2] {
             let cluster = &[&without, &with][side].cluster;
             let leader = cluster.endpoint(cluster.leader()?);
-            rounds[side].push(runtime.block_on(put_all(&leader)).map_err(|e| e.to_string())?);
+            rounds[side].push(runtime.block_on(put_all(&leader))?);
             SECONDARY.into_iter().try_for_each(|number| with.catch_up(number))?;
         }
     }
@@ -59,11 +58,7 @@ async fn put_all(address: &str) -> Result<Vec<f64>, Failure> {
     let channel = Channel::connect(address).await?;
     let mut times = Vec::new();
     for number in 0..PUTS {
-        let put = PutRequest {
-            key: format!("key{number}").into(),
-            value: vec![0; 256].into(),
-            ..Default::default()
-        };
+        let put = put_request(&format!("key{number}"), 256);
         let started_at = Instant::now();
         let _: PutResponse = channel.unary("/etcdserverpb.KV/Put", &put).await?;
         times.push(started_at.elapsed().as_secs_f64() * 1e3);

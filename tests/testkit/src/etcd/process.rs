@@ -20,7 +20,7 @@ pub const THREADS_VARIABLE: &str = "ETCD_FRONT_DOOR_THREADS";
 const UNUSED_URL: &str = "http://127.0.0.1:1";
 
 /// A command line for a server. The system chooses the ports, so that tests do not collide.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Launch {
     wrapper: Vec<String>,
     arguments: Vec<String>,
@@ -51,12 +51,7 @@ impl Launch {
 
     /// A command line without flags, with this working directory.
     pub fn bare(dir: &Path) -> Self {
-        Self {
-            wrapper: Vec::new(),
-            arguments: Vec::new(),
-            environment: Vec::new(),
-            dir: dir.to_owned(),
-        }
+        Self { dir: dir.to_owned(), ..Self::default() }
     }
 
     pub fn flags(mut self, flags: &[&str]) -> Self {
@@ -76,16 +71,9 @@ impl Launch {
     }
 
     fn spawn(&self) -> Process {
-        let mut args = self.wrapper.iter().map(String::as_str);
-        let mut command = match args.next() {
-            Some(wrapper) => Command::new(wrapper),
-            None => Command::new(program("etcd")),
-        };
-        command.args(args);
-        if !self.wrapper.is_empty() {
-            command.arg(program("etcd"));
-        }
-        command.args(&self.arguments).current_dir(&self.dir);
+        let mut line = self.wrapper.iter().map(PathBuf::from).chain([program("etcd")]);
+        let mut command = Command::new(line.next().expect("a program"));
+        command.args(line).args(&self.arguments).current_dir(&self.dir);
         let is_hidden = |key: &str| {
             (key.starts_with("ETCD_") && key != THREADS_VARIABLE)
                 || key.to_ascii_uppercase().ends_with("_PROXY")
@@ -101,17 +89,12 @@ impl Launch {
     pub fn run(&self) -> Outcome {
         let mut process = self.spawn();
         let is_ready = |line: &Value| line["msg"] == "ready to serve client requests";
-        if wait_for_entry(&mut process, "the start of the server", is_ready).is_none() {
-            return Outcome::Ended(must(process.finish()));
-        }
-        match wait_for_entry(&mut process, "the client address", |line| !line["traffic"].is_null())
-        {
-            None => Outcome::Ended(must(process.finish())),
-            Some(line) => {
-                let address = line["address"].as_str().expect("an address").to_owned();
-                Outcome::Serving(Server { process, address })
-            }
-        }
+        let has_address = |line: &Value| !line["traffic"].is_null();
+        let line = wait_for_entry(&mut process, "the start of the server", is_ready)
+            .and_then(|_| wait_for_entry(&mut process, "the client address", has_address));
+        let Some(line) = line else { return Outcome::Ended(must(process.finish())) };
+        let address = line["address"].as_str().expect("an address").to_owned();
+        Outcome::Serving(Server { process, address })
     }
 
     /// Runs the server until it serves; panics if it exits first.
@@ -129,10 +112,9 @@ impl Launch {
 
     /// Runs the server, and sends it a signal as soon as it has logged its first line.
     pub fn start_and_signal(&self, signal: Signal) -> End {
-        let mut process = self.spawn();
-        must(process.read_until("the first line of the log", |_| true)).expect("a line");
-        must(process.signal(signal));
-        must(process.finish())
+        let mut server = self.start_waiting();
+        must(server.process.read_until("the first line of the log", |_| true)).expect("a line");
+        server.signal(signal)
     }
 
     /// Runs the server until it ends by itself.
@@ -151,7 +133,7 @@ pub enum Outcome {
     Ended(End),
 }
 
-/// A running server.
+/// A [`Process`] that serves clients. Any error of the process fails the test.
 #[derive(Debug)]
 pub struct Server {
     process: Process,
@@ -188,9 +170,9 @@ impl Server {
         must(self.process.signal(signal));
     }
 
-    pub fn signal(mut self, signal: Signal) -> End {
-        must(self.process.signal(signal));
-        must(self.process.finish())
+    pub fn signal(self, signal: Signal) -> End {
+        self.send(signal);
+        self.wait()
     }
 
     /// Waits until the server ends by itself.

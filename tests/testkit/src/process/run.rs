@@ -6,7 +6,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Signal, exit_code, join_reader, read_in_background, signal, spawn, wait_within};
+use super::{
+    KillOnDrop, Signal, exit_code, join_reader, read_in_background, signal, spawn, wait_within,
+};
 
 /// The result of a finished command.
 #[derive(Debug, Clone, Default)]
@@ -116,7 +118,7 @@ pub fn run_closed(command: &mut Command, timeout: Duration) -> Result<Output, St
     let (reader, writer) = std::io::pipe().map_err(|e| e.to_string())?;
     drop(reader);
     let child = spawn(command.stdin(Stdio::null()).stdout(writer).stderr(Stdio::piped()))?;
-    finish(child, Vec::new(), timeout)
+    finish(child, timeout)
 }
 
 /// Runs `command`, and interrupts it after it has printed a line.
@@ -137,23 +139,18 @@ pub fn run_interrupted(command: &mut Command, timeout: Duration) -> Result<Outpu
         signal(&child, Signal::INT)?;
         grace = timeout;
     }
-    let output = finish(child, Vec::new(), grace)?;
+    let output = finish(child, grace)?;
     Ok(Output { stdout: join_reader(reader, "stdout")?, ..output })
 }
 
 /// Waits for a process to end, and reads its standard error.
-pub fn finish(mut child: Child, stdout: Vec<u8>, timeout: Duration) -> Result<Output, String> {
-    let errors = child.stderr.take().map(read_in_background);
-    let code = match wait_within(&mut child, timeout, Duration::from_millis(2))? {
-        Some(code) => code,
-        None => {
-            let _ = child.kill();
-            let _ = child.wait();
-            -1
-        }
-    };
+pub fn finish(child: Child, timeout: Duration) -> Result<Output, String> {
+    let mut child = KillOnDrop(child);
+    let errors = child.0.stderr.take().map(read_in_background);
+    let code = wait_within(&mut child.0, timeout, Duration::from_millis(2))?.unwrap_or(-1);
+    drop(child);
     let stderr = errors.map(|reader| join_reader(reader, "stderr")).transpose()?;
-    Ok(Output { stdout, stderr: stderr.unwrap_or_default(), code })
+    Ok(Output { stdout: Vec::new(), stderr: stderr.unwrap_or_default(), code })
 }
 
 fn read_up_to(stdout: impl Read, lines: Option<usize>) -> std::io::Result<Vec<u8>> {

@@ -7,7 +7,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use client::{Client, Compare, Comparison, Config, Delete, EtcdError, Get, Op, OpResponse, Put};
-use tokio::runtime::Builder;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::migrate::fixture::{TIMEOUT, WAIT};
@@ -139,5 +138,5 @@ pub(super) fn call<T>(
 }
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
-    Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(work)
+    harness::runtime().expect("a runtime").block_on(work)
 }
