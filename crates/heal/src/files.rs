@@ -14,7 +14,7 @@ use crate::local_data::{add_missing_checksum, last_applied};
 
 /// Whether a refusal proves that data is lost, so that the member may be repaired or replaced. New
 /// data would not fix a failing disk, a wrong flag or a mixed-up volume, and must not replace the
-/// files of another release.
+/// files of another release. Without a WAL, startup recovery runs before any start.
 #[must_use]
 pub fn is_data_loss(refusal: &Refusal) -> bool {
     match refusal {

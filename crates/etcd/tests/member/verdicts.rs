@@ -152,9 +152,9 @@ fn both_refuse_files_that_do_not_belong_together() {
         &[
             (|data, _| fs::remove_dir_all(data.join(WAL)).expect("removed"), "no log in"),
             (|data, _| fs::remove_file(data.join(DB)).expect("removed"), "only applied entry 0"),
-            (|data, _| fs::write(data.join(DB), "").expect("emptied"), "only applied entry 0"),
+            (|data, _| fs::write(data.join(DB), "").expect("emptied"), "missing or empty"),
             (|data, earlier| copy(&earlier.join(WAL), &data.join(WAL)), "but the log ends at"),
-            (|data, _| restore_database(data), "the writes of the former cluster"),
+            (|data, _| restore_database(data), "restore again with this member's --wal-dir"),
             (
                 |data, _| change_record(data, b"meta", b"storageVersion", b"3.8.0"),
                 "a newer release",
@@ -162,4 +162,21 @@ fn both_refuse_files_that_do_not_belong_together() {
             (|data, _| change_record(data, b"meta", b"storageVersion", b"3.4.0"), "not supported"),
         ],
     );
+}
+
+#[test]
+fn a_complete_wal_is_offered_before_a_salvage_and_rebuilds_the_database() {
+    let scratch = Scratch::new("verdict-rebuilt");
+    let data = scratch.data();
+    let server = Launch::new(&data).start();
+    fill(&server.client());
+    server.terminate();
+    let verify = || output_of(Command::new(program("etcdutl")).arg("verify").arg(&data));
+    let file = fs::File::options().write(true).open(data.join(DB));
+    file.and_then(|file| file.set_len(3 * 4096)).expect("truncated");
+    let advice = String::from_utf8(verify().stderr).expect("text");
+    assert!(advice.contains("you lose nothing if you move this file away"), "{advice}");
+    fs::remove_file(data.join(DB)).expect("removed");
+    assert_eq!(verify().code, 0);
+    assert_eq!(Launch::new(&data).start().client().all().expect("a range").1.len(), 40);
 }

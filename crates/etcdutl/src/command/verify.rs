@@ -32,12 +32,12 @@ const MISSING: &str = "Name the folder that holds `member`, or a database file. 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let directory = Directory::check(input)?;
     let path = &directory.database;
-    if directory.is_rebuilt_at_start {
+    if directory.has_only_wal {
         directory.print(out)?;
         Contents { record_findings: Vec::new(), directory: &directory }.fail_on_findings(input)?;
         return Ok(writeln!(
             out,
-            "OK: the database is missing, and a member rebuilds it when it starts"
+            "OK: the database is missing or empty, and a member rebuilds it when it starts"
         )?);
     }
     let raw = database::open_raw(path, LockTimeout::of(input));

@@ -15,6 +15,7 @@ use crate::command::path_flag;
 
 /// The advice for a file outside a data directory, which no member runs on.
 pub(super) const OTHER_COPY: &str = "Use another copy of this file, or save a new snapshot if the cluster still runs. If the file comes from a member's data directory, verify that directory, too.";
+const REBUILD: &str = "The other files have all data, so you lose nothing if you move this file away, and start the member.\n";
 const IDENTITY_ADVICE: &str = "Unless you only want to read the keys, add the member's --name, --initial-cluster and --initial-advertise-peer-urls to the restore.";
 const REVISION_GOES_BACK: &str = "The last revisions may be given out again, so restart all clients that watch keys or keep a cache.";
 const AFTERWARDS: &str =
@@ -79,10 +80,13 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
 }
 
 fn other_repairs(input: &Input, db: &Path) -> String {
-    let Some(dir) = DataDir::of_database(OsDisk, db, None) else { return OTHER_COPY.to_owned() };
-    let dir_args = shell::dir_args(&dir.path, path_flag(input, "wal-dir"));
+    let wal_dir = path_flag(input, "wal-dir");
+    let Some(dir) = DataDir::of_database(OsDisk, db, wal_dir) else { return OTHER_COPY.to_owned() };
+    let dir_args = shell::dir_args(&dir.path, wal_dir);
+    let verdict = Survey::with_database(&dir, Ok(None)).verdict();
+    let rebuild = if verdict.is_ok_and(|accepted| !accepted.is_empty()) { REBUILD } else { "" };
     format!(
-        "If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair STORE --data-dir {dir_args}`.\n\
+        "{rebuild}If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair STORE --data-dir {dir_args}`.\n\
          If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
          Otherwise restore a backup, with `etcdutl snapshot restore`."
     )

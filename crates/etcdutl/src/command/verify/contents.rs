@@ -4,7 +4,7 @@ use cobra::Input;
 use platform::OsDisk;
 use replica::data_dir::DataDir;
 use replica::invariants::Finding;
-use replica::survey::Refusal;
+use replica::survey::{Mismatch, Refusal};
 
 use super::commands::OTHER_COPY;
 use super::directory::Directory;
@@ -16,6 +16,8 @@ const ADVICE: &str = "No file was changed. If this is a backup, use another one.
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
 const REPLAY: &str = "No file was changed. The WAL has these entries. Start quorate on the directory, which replays them. After that, etcd can use it, too.";
 const FOREIGN_DATABASE: &str = "Check --wal-dir, or put the member's own database back.";
+const MISSING_DATABASE: &str = "The database is missing or empty. Put it back, or see \"Repair from a backup\" in docs/tasks/checksums.md.";
+const RESTORE_AGAIN: &str = "No file was changed. Move that WAL and the restored data directory away, and restore again with this member's --wal-dir.";
 const WAL_ELSEWHERE: &str = "If the member runs with --wal-dir, pass that flag here, too. The rest applies only if its log is lost.";
 const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start without a .snap file. Let one of them run on the directory until it has saved a snapshot: --snapshot-count 1 makes that happen at the next writes.";
 
@@ -39,12 +41,17 @@ impl Contents<'_> {
 
     /// Fails with advice if there is a refusal, or any finding.
     pub(super) fn fail_on_findings(&self, input: &Input) -> Result {
-        let Directory { database, refusal, findings, .. } = self.directory;
+        let Directory { database, refusal, findings, has_only_wal, .. } = self.directory;
         let has_intact_records = self.record_findings.is_empty();
         let argument = path(&input.args[0]).display();
-        let failure = Failure::new(format!(
-            "etcd cannot use {argument}, although the pages of the database are sound"
-        ));
+        let is_in_database = |finding: &Finding| matches!(finding, Finding::Received { .. });
+        let failure = Failure::new(if refusal.is_some() {
+            format!("no member starts on {argument}")
+        } else if has_intact_records && !findings.iter().any(is_in_database) {
+            format!("quorate starts on {argument}, but the original etcd cannot use it")
+        } else {
+            format!("etcd cannot use {argument}, although the pages of the database are sound")
+        });
         let is_lone_file = DataDir::of_database(OsDisk, database, None).is_none();
         Err(match (refusal, &findings[..]) {
             (None, []) if has_intact_records => return Ok(()),
@@ -53,6 +60,11 @@ impl Contents<'_> {
                 failure.with_advice(NEW_SNAPSHOT)
             }
             (None, [Finding::NeedsReplay(_)]) if has_intact_records => failure.with_advice(REPLAY),
+            (Some(Refusal::Behind { .. }), _) if *has_only_wal => {
+                failure.with_advice(MISSING_DATABASE).with_advice(ADVICE)
+            }
+            _ if *has_only_wal => failure.with_advice(ADVICE),
+            (Some(Refusal::Foreign(Mismatch::Restored)), _) => failure.with_advice(RESTORE_AGAIN),
             (Some(Refusal::Foreign(_)), _) => {
                 failure.with_advice(FOREIGN_DATABASE).with_advice(ADVICE)
             }

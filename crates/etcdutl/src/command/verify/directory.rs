@@ -26,8 +26,8 @@ pub(super) struct Directory {
     /// Why etcd would not start, although a member of quorate does.
     pub(super) findings: Vec<Finding>,
     note: Option<&'static str>,
-    /// Whether there is no database, but a member can make it from the WAL or from a snapshot.
-    pub(super) is_rebuilt_at_start: bool,
+    /// Whether there is a WAL, but the database is missing or empty.
+    pub(super) has_only_wal: bool,
     _locks: Option<Locked<OsDisk>>,
 }
 
@@ -76,13 +76,12 @@ impl Directory {
 
     fn judge(&mut self, survey: Survey<OsDisk>) {
         let dir = survey.dir.clone();
-        let lacks_database = matches!(survey.database, Ok(None));
+        self.has_only_wal = matches!(survey.database, Ok(None)) && !matches!(survey.wal, Ok(None));
         match survey.verdict() {
             Ok(accepted) if accepted.is_empty() => self.note = Some(first_start_note(&accepted)),
             Ok(accepted) => {
                 self.findings =
                     progress::step("checking the log", || check_directory(&dir, &accepted));
-                self.is_rebuilt_at_start = lacks_database;
             }
             Err(refusal) => self.refusal = Some(refusal),
         }
