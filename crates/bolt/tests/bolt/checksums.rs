@@ -7,7 +7,7 @@ use std::path::Path;
 use bolt::{CorruptedPage, Db, Error, Medium, Options, ReadTx, Scrub};
 use platform::{Disk, Fault, File, MemDisk, Open};
 
-use crate::corruption::{disk_with, read_file};
+use crate::corruption::read_file;
 
 const PATH: &str = "/d/db";
 const PAGE: usize = 1024;
@@ -26,6 +26,12 @@ fn write(disk: &MemDisk, bytes: &[u8], offset: usize) {
     file.write_all_at(bytes, offset as u64).expect("write");
     file.sync_all().expect("sync");
     disk.sync_dir(Path::new("/d")).expect("sync");
+}
+
+fn disk_with(bytes: &[u8]) -> MemDisk {
+    let disk = MemDisk::new();
+    write(&disk, bytes, 0);
+    disk
 }
 
 fn key(number: u32) -> Vec<u8> {
