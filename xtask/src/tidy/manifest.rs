@@ -158,7 +158,7 @@ mod tests {
         );
         assert_eq!(
             findings("bolt", "[target.'cfg(unix)'.dependencies.rpc]\npath = \"x\"\n"),
-            "Cargo.toml:6: bolt (rank 3) must not depend on rpc (rank 10)\n"
+            "Cargo.toml:6: bolt (rank 3) must not depend on rpc (rank 11)\n"
         );
         assert_eq!(findings("mvcc", "[dev-dependencies]\nrpc.workspace = true\n"), "");
     }
@@ -167,8 +167,8 @@ mod tests {
     fn the_proxy_uses_no_part_of_a_member() {
         assert_eq!(
             findings("proxy", "rpc.workspace = true\nserver.workspace = true\n"),
-            "Cargo.toml:6: proxy (rank 10) must not depend on rpc (rank 10)\n\
-             Cargo.toml:7: proxy (rank 10) must not depend on server (rank 11)\n"
+            "Cargo.toml:6: proxy (rank 11) must not depend on rpc (rank 11)\n\
+             Cargo.toml:7: proxy (rank 11) must not depend on server (rank 12)\n"
         );
     }
 
@@ -187,13 +187,13 @@ mod tests {
     fn a_crate_has_a_rank_a_name_and_the_lints() {
         let mut findings = Vec::new();
         check("a", "utils", "", &mut findings);
-        check("b", "env", "name = \"environment\"", &mut findings);
+        check("b", "wal", "name = \"log\"", &mut findings);
         let text: Vec<String> = findings.iter().map(ToString::to_string).collect();
         assert_eq!(
             text,
             [
                 "a:1: crate utils has no rank: give it one in xtask/src/tidy/manifest.rs",
-                "b:1: the package must be named env, like its folder",
+                "b:1: the package must be named wal, like its folder",
                 "b:1: without the lints of the workspace: [lints] workspace = true",
             ]
         );
