@@ -170,7 +170,7 @@ pub enum Request {
         id: u64,
         /// The token of the requesting client, if it had one.
         token: Option<String>,
-        /// Who has sent the request.
+        /// The sender of the request.
         caller: Caller,
         /// All members as a JSON array.
         reply: oneshot::Sender<Result<String, Refusal>>,
