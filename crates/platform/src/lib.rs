@@ -132,6 +132,19 @@ pub trait Disk: Clone + Send + Sync + 'static {
             result => result,
         }
     }
+    /// Makes the existence of a directory durable, by fsyncing up to `levels` of the directories
+    /// above it, [if possible](Disk::sync_dir_if_possible). The directory itself must have been
+    /// written to: a parent that is read-only then lies beyond a mount point, and is skipped.
+    fn sync_parents(&self, path: &Path, levels: usize) -> io::Result<()> {
+        for parent in path.ancestors().skip(1).take(levels) {
+            let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+            match self.sync_dir_if_possible(parent) {
+                Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
+                result => result?,
+            }
+        }
+        Ok(())
+    }
     /// The free space that this process can use in a directory, in bytes; `None` if unknown.
     fn free_bytes(&self, _path: &Path) -> Option<u64> {
         None

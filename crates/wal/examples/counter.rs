@@ -112,15 +112,8 @@ impl<D: Disk> Member<D> {
             self.save_snapshot(snapshot)?;
             self.node.storage_mut().apply_snapshot(snapshot.clone())?;
         }
-        // A torn write may keep the entries and lose the commit index. That is harmless, except in
-        // two cases. A restart ignores a snapshot that is not committed, so entries after it would
-        // follow a gap. And a configuration change relies on the one before it being committed.
         let hard_state = ready.hard_state.unwrap_or_default();
-        if ready.snapshot.is_some() || has_conf_change(&ready.entries) {
-            self.wal.save_atomically(&hard_state, &ready.entries)?;
-        } else {
-            self.wal.save(&hard_state, &ready.entries, ready.must_sync)?;
-        }
+        self.wal.save(&hard_state, &ready.entries, ready.must_sync || ready.snapshot.is_some())?;
         self.node.storage_mut().append(&ready.entries);
         if let Some(hard_state) = ready.hard_state {
             self.node.storage_mut().set_hard_state(hard_state);

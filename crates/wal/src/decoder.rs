@@ -13,7 +13,7 @@ use crate::{Error, Reason};
 
 /// The smallest unit that a disk writes: a crash can tear a write between two sectors, never within
 /// one.
-const SECTOR_BYTES: u64 = 512;
+pub(crate) const SECTOR_BYTES: u64 = 512;
 /// How many bytes are read at once, unless a record is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
 /// Upper bound for the bytes of a record before its data: type, checksum, tag and length of the

@@ -26,6 +26,10 @@
 //! of the file. Opening the WAL truncates such a torn tail, after copying the segment to
 //! `<name>.broken`. Corruption anywhere else is an error, because the member may have lost entries
 //! that it acknowledged.
+//!
+//! So a restart finds a prefix of the records, and Raft must be safe with each prefix. Entries come
+//! before their hard state, which keeps the commit index within the log. The few entries that rely
+//! on that hard state become durable atomically with it; see [`Wal::save`].
 
 mod decoder;
 mod error;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use known_bugs::known_bug;
 use platform::{Disk, Open};
 use raft::{Entry, HardState, MemoryStorage, Snapshot};
 
@@ -25,7 +26,8 @@ const TERM_MAX: u64 = 1 << 40;
 pub struct Replay {
     /// The member that the WAL belongs to.
     pub metadata: Metadata,
-    /// The last hard state; empty if the WAL has no hard state.
+    /// The last hard state; empty if the WAL has no hard state. If a torn write has kept entries
+    /// without the hard state after them, it has their term, and commits the snapshot before them.
     pub hard_state: HardState,
     /// The entries after the snapshot, without gaps and without those that were overwritten.
     /// Entries above `hard_state.commit` may still be overwritten.
@@ -75,6 +77,8 @@ pub(crate) struct Replayer {
     /// snapshot.
     pub(crate) last_index: u64,
     pub(crate) is_torn: bool,
+    /// Whether the hard state in `replay` is newer than the last one on disk.
+    pub(crate) is_state_completed: bool,
     pub(crate) snapshots: RecordedSnapshots,
     is_snapshot_found: bool,
     /// The term of the entry at the snapshot's index, if the segments that are read contain it.
@@ -133,7 +137,29 @@ impl Replayer {
             let result = result.and_then(|()| self.snapshots.record(kind, data));
             result.map_err(|reason| decoder.error(reason))?;
         };
-        if self.is_snapshot_found { Ok(()) } else { Err(Error::SnapshotNotFound) }
+        if !self.is_snapshot_found {
+            return Err(Error::SnapshotNotFound);
+        }
+        self.complete_state(start_snapshot);
+        Ok(())
+    }
+
+    /// Adds to the hard state what the entries prove of one that a torn write has lost. An empty
+    /// hard state without a snapshot stays empty, because it tells that a bootstrap must be redone.
+    // DIFF(etcd): etcd starts in a term before that of its last entry.
+    fn complete_state(&mut self, start_snapshot: &SnapshotRecord) {
+        let stored = self.replay.hard_state;
+        let state = &mut self.replay.hard_state;
+        if self.snapshots.commit == start_snapshot.index {
+            state.commit = state.commit.max(start_snapshot.index);
+        }
+        if let Some(last) = self.runs.last().filter(|last| last.term > state.term)
+            && !state.is_empty()
+        {
+            state.term = last.term;
+            state.vote = raft::NONE;
+        }
+        self.is_state_completed |= *state != stored;
     }
 
     fn record(
@@ -376,6 +402,11 @@ pub fn visit_entries<D: Disk>(
 ///
 /// DIFF(etcd): etcd starts from it once the commit index has passed it.
 ///
+/// If the next record is the entry after the snapshot, the log has gone on from that snapshot. It
+/// then counts as committed, although a torn write has lost the hard state.
+///
+/// DIFF(etcd): etcd ignores it, and finds a gap or continues a log that the snapshot had replaced.
+///
 /// # Errors
 /// If the disk fails or the WAL is corrupted other than by a torn tail.
 pub fn valid_snapshots<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
@@ -395,18 +426,25 @@ pub(crate) struct RecordedSnapshot {
 pub(crate) struct RecordedSnapshots {
     /// In the order in which they were written.
     pub(crate) all: Vec<RecordedSnapshot>,
-    /// The last commit index.
+    /// The last commit index, or the index of a snapshot that the entries after it continue.
     commit: u64,
+    /// Whether the last record was that of a snapshot.
+    is_after_snapshot: bool,
 }
 
 impl RecordedSnapshots {
     fn record(&mut self, kind: RecordType, data: &[u8]) -> Result<(), Reason> {
+        let is_after_snapshot =
+            std::mem::replace(&mut self.is_after_snapshot, kind == RecordType::Snapshot);
         match kind {
             RecordType::Snapshot => {
                 self.all.push(RecordedSnapshot { record: snapshot(data)?, is_abandoned: false });
             }
             RecordType::State => self.commit = state(data)?.commit,
             RecordType::Entry => {
+                if is_after_snapshot && !known_bug!("torn-write-loses-snapshot") {
+                    self.commit_if_continued_by(data);
+                }
                 let commit = self.commit;
                 let newest_first = self.all.iter_mut().rev();
                 for snapshot in newest_first.take_while(|snapshot| snapshot.record.index > commit) {
@@ -418,6 +456,17 @@ impl RecordedSnapshots {
             RecordType::Metadata | RecordType::Crc => {}
         }
         Ok(())
+    }
+
+    /// Commits the last snapshot if this entry is its successor.
+    fn commit_if_continued_by(&mut self, entry: &[u8]) {
+        if let Some(RecordedSnapshot { record, .. }) = self.all.last()
+            && let Ok(entry) = Entry::decode_slice(entry)
+            && entry.index.checked_sub(1) == Some(record.index)
+            && entry.term >= record.term
+        {
+            self.commit = self.commit.max(record.index);
+        }
     }
 
     fn committed(&self) -> impl Iterator<Item = &RecordedSnapshot> {

@@ -8,7 +8,7 @@ use known_bugs::known_bug;
 use platform::{Disk, File, Open};
 use raft::{Entry, HardState};
 
-use crate::decoder::SegmentSource;
+use crate::decoder::{SECTOR_BYTES, SegmentSource};
 use crate::error::IoContext;
 use crate::names::{self, SegmentName};
 use crate::record::Encoder;
@@ -142,7 +142,7 @@ impl<D: Disk> Wal<D> {
         let name = SegmentName { seq: 0, index: 0 };
         disk.rename(&tmp, &dir.join(name.to_string())).context("rename", &tmp)?;
         disk.sync_dir(dir).context("sync", dir)?;
-        sync_parent(&disk, dir)?;
+        disk.sync_parents(dir, usize::MAX).context("sync the parents of", dir)?;
         Ok(Self {
             disk,
             dir: dir.to_owned(),
@@ -232,7 +232,7 @@ impl<D: Disk> Wal<D> {
             // The truncation, too, must be on disk before anything is written in its place.
             sync_inherited(&disk, dir, &segments)?;
         }
-        let wal = Self {
+        let mut wal = Self {
             disk,
             dir: dir.to_owned(),
             options,
@@ -252,15 +252,23 @@ impl<D: Disk> Wal<D> {
             bytes_written: 0,
             is_poisoned: false,
         };
+        if replayer.is_state_completed {
+            // Later records rely on it, and etcd does not complete a hard state.
+            wal.save(&replayer.replay.hard_state, &[], true)?;
+        }
         Ok((wal, replayer.replay))
     }
 
-    /// Appends entries and then the hard state, if it is not empty, in one write; rolls to the next
-    /// segment when this one is full.
+    /// Appends entries and then the hard state, if it is not empty; rolls to the next segment when
+    /// this one is full.
     ///
     /// With `must_sync`, everything is on disk on return; it must be true if there are entries or
     /// if the term or the vote has changed. Without it, the bytes may stay in memory until the next
     /// fsync.
+    ///
+    /// A power failure may keep the first entries without the hard state. Where Raft could not
+    /// safely restart from that, the save is [atomic](Wal::save_atomically): for entries of a new
+    /// term, for a configuration change, and after a snapshot that is not committed yet.
     ///
     /// # Errors
     /// If the disk fails, after which the WAL cannot be used.
@@ -270,11 +278,13 @@ impl<D: Disk> Wal<D> {
         entries: &[Entry],
         must_sync: bool,
     ) -> Result<(), Error> {
+        if !state.is_empty() && entries.iter().any(|entry| self.relies_on_next_state(entry)) {
+            return self.save_atomically(state, entries);
+        }
         self.poison_on_error(|wal| {
             wal.encode(state, entries);
-            let is_full = wal.offset + wal.encoder.buf.len() as u64 >= wal.tail_bytes_max();
-            if is_full {
-                return wal.roll(&HardState::default(), &[]).map(|()| wal.handle_synced());
+            if wal.is_full() {
+                return wal.roll();
             }
             if must_sync {
                 return wal.flush_and_sync();
@@ -283,13 +293,37 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Like [`Wal::save`] with an fsync, but a power failure keeps either all of it or nothing. It
-    /// begins a new segment for that.
+    /// Whether an entry must not be on disk without the hard state that is saved with it.
+    // DIFF(etcd): etcd saves these entries like any others.
+    fn relies_on_next_state(&self, entry: &Entry) -> bool {
+        // A restart would ignore the snapshot, and find a gap or a conflicting log before the entry.
+        let mut follows_snapshot = self.uncommitted_snapshot.is_some();
+        // A restart would not know that the change before it is committed, and could count a quorum
+        // in a configuration that is two changes old.
+        let mut is_change = entry.entry_type.is_conf_change();
+        let mut is_of_new_term = entry.term > self.state.term;
+        if known_bug!("torn-write-loses-snapshot") {
+            follows_snapshot = false;
+            is_of_new_term = false;
+        }
+        if known_bug!("torn-write-revives-old-membership") {
+            is_change = false;
+            is_of_new_term = false;
+        }
+        follows_snapshot || is_change || is_of_new_term
+    }
+
+    /// Like [`Wal::save`] with an fsync, but a power failure keeps either all of it or nothing.
+    /// That takes a second fsync.
     ///
     /// # Errors
     /// If the disk fails, after which the WAL cannot be used.
     pub fn save_atomically(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
-        self.poison_on_error(|wal| wal.roll(state, entries).map(|()| wal.handle_synced()))
+        self.poison_on_error(|wal| {
+            wal.encode(state, entries);
+            wal.flush_first_sector_last()?;
+            if wal.is_full() { wal.roll() } else { wal.flush_and_sync() }
+        })
     }
 
     fn encode(&mut self, state: &HardState, entries: &[Entry]) {
@@ -423,14 +457,15 @@ impl<D: Disk> Wal<D> {
         self.segments.last().expect("a log has a segment")
     }
 
-    /// The size at which the last segment is full.
-    fn tail_bytes_max(&self) -> u64 {
+    /// Whether the last segment is full once the encoded records are written.
+    fn is_full(&self) -> bool {
         let segment_bytes = self.options.segment_bytes;
-        if self.deferred_bytes.is_some() {
+        let bytes_max = if self.deferred_bytes.is_some() {
             self.preallocated_bytes.clamp(segment_bytes / SHORT_SEGMENT_DIVISOR, segment_bytes)
         } else {
             segment_bytes
-        }
+        };
+        self.offset + self.encoder.buf.len() as u64 >= bytes_max
     }
 
     fn tail_path(&self) -> PathBuf {
@@ -440,6 +475,21 @@ impl<D: Disk> Wal<D> {
     /// Writes the encoded records to the last segment, without fsyncing it.
     fn flush(&mut self) -> Result<(), Error> {
         self.flush_with(File::write_all_at)
+    }
+
+    /// Like [`Wal::flush`], but writes the first sector only when the others are on disk. Until then
+    /// the WAL ends before these records, for etcd as for us, because their first length is zero.
+    fn flush_first_sector_last(&mut self) -> Result<(), Error> {
+        let first_len = SECTOR_BYTES - self.offset % SECTOR_BYTES;
+        let rest = self.encoder.buf.get(first_len as usize..).unwrap_or_default();
+        if !rest.is_empty() {
+            let written = self.tail().file.write_all_at(rest, self.offset + first_len);
+            written.map_err(|err| self.io_error("write", err))?;
+            self.sync_data()?;
+        }
+        self.flush_with(|file, bytes, offset| {
+            file.write_all_at(&bytes[..bytes.len().min(first_len as usize)], offset)
+        })
     }
 
     fn flush_and_sync(&mut self) -> Result<(), Error> {
@@ -493,10 +543,12 @@ impl<D: Disk> Wal<D> {
         Error::Io { action, path: self.tail_path(), source }
     }
 
-    /// Finishes the segment and begins the next one, which is renamed into place when its header,
-    /// `entries` and `state` are on disk.
-    fn roll(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
-        self.roll_with(self.last_index.saturating_add(1), |wal| wal.encode(state, entries))
+    /// Finishes the segment and begins the next one, which is renamed into place when its header is
+    /// on disk.
+    fn roll(&mut self) -> Result<(), Error> {
+        self.roll_with(self.last_index.saturating_add(1), |_| ())?;
+        self.handle_synced();
+        Ok(())
     }
 
     /// Like [`Wal::roll`], for a segment with `index` in its name, whose records `encode` adds.
@@ -558,20 +610,7 @@ fn sync_inherited<D: Disk>(
         segment.file.sync_all().context("sync", &path)?;
     }
     disk.sync_dir_if_possible(dir).context("sync", dir)?;
-    sync_parent(disk, dir)
-}
-
-/// Makes the existence of the WAL's directory durable, by fsyncing its parent. If the directory is
-/// a mount point, its parent may be unreadable or part of a read-only image. It existed beforehand
-/// then.
-fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
-    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let parent = parent.unwrap_or_else(|| Path::new("."));
-    match disk.sync_dir_if_possible(parent) {
-        // This is another file system, since the directory itself has just been fsynced.
-        Err(err) if err.kind() == std::io::ErrorKind::ReadOnlyFilesystem => Ok(()),
-        other => other.context("sync", parent),
-    }
+    disk.sync_parents(dir, 1).context("sync the parent of", dir)
 }
 
 /// Returns the temporary name that a segment has until its header is on disk. `count` is the number

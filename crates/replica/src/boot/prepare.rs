@@ -30,7 +30,7 @@ impl<D: Disk> Prepared<D> {
 }
 
 /// Locks and [judges](judge) a data directory. If the member may start, this creates the
-/// directories that are missing, and checks that all can be written to.
+/// directories that are missing, durably, and checks that all can be written to.
 ///
 /// # Errors
 /// See [`Error`]. After [`Refusal::InUse`], the call may be retried.
@@ -45,7 +45,20 @@ pub fn prepare<D: Disk>(dir: &DataDir<D>, start: &Start) -> Result<Prepared<D>, 
             make_dir(&dir.disk, path)?;
         }
     }
+    if let Ok(prepared) = &prepared {
+        sync_data_dir(dir, prepared.accepted.is_empty())?;
+    }
     prepared
+}
+
+/// Fsyncs `member`, the data directory and its parent, or else a power failure could take all files
+/// away with them. A first start fsyncs all further parents, since it cannot tell which of them an
+/// interrupted start or its own certificates have needed. The WAL does the same for its directory.
+// DIFF(etcd): etcd fsyncs only `member`.
+fn sync_data_dir<D: Disk>(dir: &DataDir<D>, is_first_start: bool) -> Result<(), Error> {
+    let levels = if is_first_start { usize::MAX } else { 3 };
+    let synced = dir.disk.sync_parents(&dir.snap_dir(), levels);
+    synced.map_err(|source| Error::Folder { operation: "sync", path: dir.path.clone(), source })
 }
 
 /// Returns the verdict on a data directory, unless the start is a forced one that could not serve.

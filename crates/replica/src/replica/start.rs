@@ -3,7 +3,10 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use raft::{ConfState, Config, Entry, EntryId, EntryType, HardState, RawNode, Snapshot};
+use known_bugs::known_bug;
+use raft::{
+    ConfChange, ConfState, Config, Entry, EntryId, EntryType, HardState, RawNode, Snapshot,
+};
 
 use super::Replica;
 use super::leadership::Leadership;
@@ -146,8 +149,11 @@ impl Replica {
                 initial_peers = Some(peers);
             }
             Boot::Join => {}
-            Boot::Restart { hard_state, before_first, entries, conf_state, applied: index } => {
+            Boot::Restart { mut hard_state, before_first, entries, conf_state, applied: index } => {
                 applied = index;
+                if !known_bug!("torn-write-revives-old-membership") {
+                    hard_state.commit = hard_state.commit.max(last_settled_change(&entries));
+                }
                 let mut changes = entries.iter().rev().filter(|entry| {
                     entry.index <= hard_state.commit && entry.entry_type != EntryType::Normal
                 });
@@ -203,6 +209,22 @@ impl Replica {
         replica.campaign_if_only_voter();
         Ok(replica)
     }
+}
+
+/// The index of the last membership change that must be committed, whatever the stored commit index
+/// says; 0 if there is none. A leader proposes a change only when the one before it is committed.
+///
+/// Raft does not campaign until it has applied the committed changes. Its configuration is then at
+/// most one change behind its log, so that its quorums overlap with those of the cluster.
+///
+/// The changes of a bootstrap and of a forced start prove nothing, because no leader has proposed
+/// them. They have no request ID.
+// DIFF(etcd): etcd trusts the stored commit index, which its own torn writes can lose.
+fn last_settled_change(entries: &[Entry]) -> u64 {
+    let is_proposed =
+        |entry: &Entry| ConfChange::decode(entry.data.clone()).is_ok_and(|change| change.id != 0);
+    let changes = entries.iter().rev().filter(|entry| entry.entry_type == EntryType::ConfChange);
+    changes.skip_while(|entry| !is_proposed(entry)).nth(1).map_or(0, |entry| entry.index)
 }
 
 fn raft_config(options: &Options, applied: u64) -> Config {

@@ -2,6 +2,7 @@
 
 mod ballast;
 mod boot;
+mod directories;
 mod index_cache;
 mod invariants;
 mod members;

@@ -10,6 +10,7 @@ mod leases;
 mod messages;
 mod placement;
 mod retention;
+mod stale_commit;
 mod successors;
 mod ticks;
 

@@ -9,4 +9,5 @@ mod reading;
 mod snap;
 mod support;
 mod survey;
+mod tears;
 mod writer;

@@ -1,0 +1,45 @@
+//! A restart with a commit index that is behind the membership changes in the log.
+
+use raft::{ConfChange, ConfState, Entry, EntryId, EntryType, HardState, MessageType};
+use replica::{Boot, Effect, Event, Replica};
+
+use super::{options, run, sent};
+
+/// Restarts member 1 of three with only its first entry committed. The later entries are changes
+/// with these request IDs, or ordinary ones. Returns the last entry that it applies, and whether it
+/// campaigns before apply has reported back.
+fn restart(request_ids: &[Option<u64>]) -> (u64, bool) {
+    let entry = |(id, index): (&Option<u64>, u64)| {
+        let ordinary = Entry { term: 2, index, ..Entry::default() };
+        let Some(id) = *id else { return ordinary };
+        let change = ConfChange { node_id: 10 + index, id, ..ConfChange::default() };
+        Entry { entry_type: EntryType::ConfChange, data: change.encode_to_vec().into(), ..ordinary }
+    };
+    let boot = Boot::Restart {
+        hard_state: HardState { term: 2, vote: 0, commit: 1 },
+        before_first: EntryId::default(),
+        entries: [None].iter().chain(request_ids).zip(1..).map(entry).collect(),
+        conf_state: ConfState::from_voters(vec![1, 2, 3]),
+        applied: 1,
+    };
+    let mut replica = Replica::new(options(1, 1), boot).expect("a member");
+    let effects: Vec<_> = (0..20).flat_map(|_| run(&mut replica, Event::Tick)).collect();
+    let applied = effects.iter().filter_map(|effect| match effect {
+        Effect::Apply(entries) => entries.last().map(|entry| entry.index),
+        _ => None,
+    });
+    (applied.max().unwrap_or(1), sent(&effects).contains(&(MessageType::Vote, 2)))
+}
+
+#[test]
+fn a_member_applies_all_changes_but_the_last_before_it_campaigns() {
+    assert_eq!(restart(&[None, Some(7), None]), (1, true));
+    assert_eq!(restart(&[Some(7), Some(8)]), (2, false));
+    assert_eq!(restart(&[Some(7), None, Some(8), None, Some(9), None]), (4, false));
+}
+
+#[test]
+fn changes_that_no_leader_has_proposed_commit_nothing() {
+    assert_eq!(restart(&[Some(7), Some(0), Some(0)]), (1, true));
+    assert_eq!(restart(&[Some(0), Some(0), Some(7)]), (3, false));
+}
