@@ -143,15 +143,13 @@ impl<S: Storage> Raft<S> {
             Err(ConfigError::OutOfRange { id, name, index, low, high })
         };
         if !hard_state.is_empty() {
-            // If the member crashed after it installed a snapshot and before it saved the hard
-            // state, the stored hard state is older than the snapshot. The content of the snapshot
-            // is committed, and the member has not voted in the snapshot's term.
+            // A crash can keep a snapshot or entries without the hard state that follows them. The
+            // content of a snapshot is committed, and the member has not voted in the later term.
             //
-            // DIFF(etcd): etcd panics here.
+            // DIFF(etcd): etcd panics after a snapshot, and stays in the earlier term after entries.
             let HardState { mut term, mut vote, mut commit } = hard_state;
-            let snapshot_term = self.log.term_or_zero(self.log.committed);
-            if commit < self.log.committed && term < snapshot_term {
-                term = snapshot_term;
+            if term < last.term {
+                term = last.term;
                 vote = NONE;
             }
             commit = commit.max(self.log.committed);

@@ -215,6 +215,10 @@ impl<S: Storage> Raft<S> {
                 self.become_follower(self.term, m.from);
                 return self.step_follower(m);
             }
+            // A pre-vote for an earlier term says nothing about the next one.
+            //
+            // DIFF(etcd): etcd counts it, and may depose a leader that the voter still follows.
+            MessageType::PreVoteResp if !m.reject && m.term != self.term + 1 => {}
             // A late response to a pre-vote must not count as a vote.
             response if response == expected_response => self.handle_vote_response(&m),
             MessageType::TimeoutNow => log_line!(

@@ -71,6 +71,7 @@ impl<S: Storage> Raft<S> {
             );
             return Err(Error::ProposalDropped);
         }
+        let pending_conf_index = self.leader_state.pending_conf_index;
         for (entry, index) in entries.iter_mut().zip(self.log.last_index() + 1..) {
             if entry.entry_type.is_conf_change() && !self.admit_conf_change(entry, index) {
                 // DIFF(etcd): etcd encodes the type of this entry even though it is 0.
@@ -78,6 +79,8 @@ impl<S: Storage> Raft<S> {
             }
         }
         if !self.append_entries(entries) {
+            // DIFF(etcd): in etcd a dropped change stays pending, so the next one is ignored.
+            self.leader_state.pending_conf_index = pending_conf_index;
             return Err(Error::ProposalDropped);
         }
         self.broadcast_append();
@@ -394,8 +397,11 @@ impl<S: Storage> Raft<S> {
     fn handle_append_ack(&mut self, from: u64, index: u64) {
         let id = self.config.id;
         let Some(progress) = self.trk.progress.get_mut(from) else { return };
-        // While probing, even a repeated acknowledgement matters, because it ends the probe.
-        let ends_probe = progress.match_index == index && progress.state == ProgressState::Probe;
+        // A repeated acknowledgement matters only if it responds to the probe. The empty response
+        // to a message of an earlier term looks like an acknowledgement of index 0.
+        //
+        // DIFF(etcd): in etcd it ends any probe, and the leader sends its whole log or a snapshot.
+        let ends_probe = progress.state == ProgressState::Probe && progress.next_index == index + 1;
         if !progress.maybe_update(index) && !ends_probe {
             return;
         }

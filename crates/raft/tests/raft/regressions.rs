@@ -5,7 +5,7 @@ use bytes::Bytes;
 use raft::{
     ConfState, Config, ConfigError, Entry, Error, HardState, LOCAL_APPEND_THREAD, MemoryStorage,
     Message, MessageType, RawNode, ReadOnlyOption, ReadState, Snapshot, SnapshotMetadata,
-    StateType, Storage,
+    SnapshotStatus, StateType, Storage,
 };
 
 use crate::persist;
@@ -295,4 +295,117 @@ fn a_waiting_read_is_served_when_a_smaller_quorum_has_confirmed_it() {
         let has_smaller_quorum = count % 2 == 0;
         assert_eq!(drain_ready(&mut node).1.len(), usize::from(has_smaller_quorum), "{change:?}");
     }
+}
+
+/// The type of each message for `to`, and the index of the entry that it follows.
+fn sent_to(node: &mut Node, to: u64) -> Vec<(MessageType, u64)> {
+    let messages = drain_ready(node).0.into_iter();
+    messages.filter(|m| m.to == to).map(|m| (m.msg_type, m.index)).collect()
+}
+
+/// A follower gets a message that its leader had sent in an earlier term. Its response only carries
+/// the term, and the leader's log is compacted.
+#[test]
+fn the_response_to_a_message_of_an_earlier_term_acknowledges_nothing() {
+    for late in [MessageType::Heartbeat, MessageType::App] {
+        let mut follower = node(Config { pre_vote: true, ..Config::new(2) }, &[1, 2, 3], &[]);
+        let vote = Message { to: 2, index: 10, log_term: 1, ..message(MessageType::Vote, 1, 2) };
+        follower.step(vote.clone()).expect("a request");
+        drain_ready(&mut follower);
+        follower.step(Message { msg_type: late, term: 1, ..vote }).expect("a late message");
+        let response = drain_ready(&mut follower).0.pop().expect("a response");
+
+        let mut node = leader(Config::new(1), &[1, 2, 3], &[]);
+        node.step(response).expect("a response");
+        assert_eq!(sent_to(&mut node, 2), [], "{late}");
+        node.step(message(MessageType::HeartbeatResp, 2, 2)).expect("a response");
+        assert_eq!(sent_to(&mut node, 2), [(MessageType::App, 10)], "{late}");
+    }
+}
+
+#[test]
+fn a_repeated_acknowledgement_does_not_cause_a_second_snapshot() {
+    let mut node = leader(Config::new(1), &[1, 2, 3], &[]);
+    let acknowledgement = Message { index: 4, ..message(MessageType::AppResp, 2, 2) };
+    node.step(acknowledgement.clone()).expect("an acknowledgement");
+    assert_eq!(sent_to(&mut node, 2), [(MessageType::Snap, 0)]);
+    node.report_snapshot(2, SnapshotStatus::Finish);
+    node.step(acknowledgement).expect("an acknowledgement");
+    assert_eq!(sent_to(&mut node, 2), []);
+    node.step(Message { index: 10, ..message(MessageType::AppResp, 2, 2) }).expect("installed");
+    assert_eq!(sent_to(&mut node, 2), [(MessageType::App, 10)]);
+}
+
+/// Member 3 has granted a pre-vote for term 2, which member 2 has won meanwhile.
+#[test]
+fn a_pre_vote_counts_only_for_the_term_that_it_was_granted_for() {
+    let mut node = node(Config { pre_vote: true, ..Config::new(1) }, &[1, 2, 3], &[]);
+    node.step(message(MessageType::Heartbeat, 2, 2)).expect("a heartbeat");
+    node.campaign().expect("a voter");
+    for (granted_for, term) in [(2, 2), (4, 2), (3, 3)] {
+        node.step(message(MessageType::PreVoteResp, 3, granted_for)).expect("a pre-vote");
+        drain_ready(&mut node);
+        assert_eq!(node.basic_status().hard_state.term, term, "granted for {granted_for}");
+    }
+}
+
+/// The remaining voter may have committed entries that the removed leader does not know.
+#[test]
+fn a_removed_leader_needs_the_only_voter_to_confirm_a_read() {
+    let mut node = leader(Config::new(1), &[1, 2], &[]);
+    acknowledge(&mut node, 2, 11);
+    let change_type = raft::ConfChangeType::RemoveNode;
+    let removal = raft::ConfChange { change_type, node_id: 1, ..Default::default() };
+    node.apply_conf_change(&removal.to_v2()).expect("a valid change");
+    node.read_index(Bytes::from_static(b"read"));
+    let (mut messages, reads) = drain_ready(&mut node);
+    assert_eq!(reads, []);
+    let context = messages.pop().expect("a heartbeat").context;
+    node.step(Message { context, ..message(MessageType::HeartbeatResp, 2, 2) }).expect("an echo");
+    assert_eq!(drain_ready(&mut node).1.len(), 1);
+}
+
+/// The former leader may have acknowledged entry 11, although the stored commit index is 10.
+#[test]
+fn the_only_voter_serves_no_read_before_its_first_commit() {
+    let mut storage = MemoryStorage::new();
+    storage.apply_snapshot(snapshot(10, &[1], &[])).expect("empty before");
+    storage.append(&[Entry { term: 1, index: 11, ..Entry::default() }]);
+    storage.set_hard_state(HardState { term: 1, vote: 0, commit: 10 });
+    let mut node = RawNode::new(Config::new(1), storage).expect("a valid configuration");
+    node.campaign().expect("a voter");
+    let vote = node.ready();
+    persist(&mut node, &vote);
+    node.advance(vote);
+    assert_eq!(node.basic_status().soft_state.raft_state, StateType::Leader);
+    node.read_index(Bytes::from_static(b"read"));
+    let reads = drain_ready(&mut node).1;
+    assert_eq!(reads, [ReadState { index: 12, request_ctx: Bytes::from_static(b"read") }]);
+}
+
+#[test]
+fn a_change_that_was_dropped_for_its_size_does_not_hold_up_the_next() {
+    let config = Config { max_uncommitted_entries_size: 8, ..Config::new(1) };
+    let mut node = leader(config, &[1, 2, 3], &[]);
+    let change = raft::ConfChange { node_id: 4, ..Default::default() };
+    node.propose(Bytes::from_static(b"12345678")).expect("within the limit");
+    assert!(matches!(node.propose_conf_change(&change), Err(Error::ProposalDropped)));
+    drain_ready(&mut node);
+    acknowledge(&mut node, 2, 12);
+    node.propose_conf_change(&change).expect("within the limit");
+    assert!(node.ready().entries[0].entry_type.is_conf_change());
+}
+
+/// A torn write has kept the first entry of term 4, but not the hard state that followed it.
+#[test]
+fn the_terms_in_the_log_do_not_decrease_after_a_lost_hard_state() {
+    let mut storage = MemoryStorage::new();
+    storage.apply_snapshot(snapshot(10, &[1], &[])).expect("empty before");
+    storage.append(&[Entry { term: 4, index: 11, ..Entry::default() }]);
+    storage.set_hard_state(HardState { term: 1, vote: 2, commit: 10 });
+    let mut node = RawNode::new(Config::new(1), storage).expect("it starts");
+    assert_eq!(node.basic_status().hard_state, HardState { term: 4, vote: 0, commit: 10 });
+    node.campaign().expect("a voter");
+    drain_ready(&mut node);
+    assert_eq!(node.storage().term(12).expect("the leader's first entry"), 5);
 }
