@@ -1,7 +1,7 @@
 //! The cluster at a member's first start: from `--initial-cluster` alone, or with the IDs of a
 //! cluster that runs already.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::sorted;
 use crate::names::{self, Names};
@@ -36,10 +36,7 @@ impl Cluster {
     #[must_use]
     pub fn names_to_resolve(&self, existing: &Self) -> BTreeSet<String> {
         let unmatched = |cluster: &Self, others: &Self| {
-            let is_unmatched = |member: &&Member| {
-                let mut others = others.members.values();
-                !others.any(|other| names::are_same_urls(&member.peer_urls, &other.peer_urls))
-            };
+            let is_unmatched = |member: &&Member| others.member_with_urls_of(member).is_none();
             let unmatched = cluster.members.values().filter(is_unmatched);
             names::hostnames_to_resolve(unmatched.flat_map(|member| &member.peer_urls))
         };
@@ -49,25 +46,57 @@ impl Cluster {
     /// Adopts the IDs of a running cluster's members, which are recognized by their peer URLs.
     ///
     /// # Errors
-    /// If the members are not the same.
+    /// If the members are not the same, or cannot be told apart.
     pub fn assign_ids(&mut self, existing: &Self, names: &Names) -> Result<(), InitialError> {
         if existing.members.len() != self.members.len() {
             return Err(InitialError::UnequalCount);
         }
-        let mut locals: Vec<Member> = std::mem::take(&mut self.members).into_values().collect();
+        let mut matches = BTreeMap::new();
         for member in existing.members.values() {
-            let mut reason = String::from("<nil>");
-            let matching = locals.iter_mut().find(|local| {
-                let same = names.compare(&sorted(&member.peer_urls), &sorted(&local.peer_urls));
-                same.map_err(|err| reason = err).is_ok()
-            });
-            let Some(local) = matching else {
-                let urls = member.peer_urls.join(" ");
-                return Err(InitialError::NoMatch { id: member.id, urls, reason });
-            };
-            local.id = member.id;
+            let id = member.id;
+            let urls = || member.peer_urls.join(" ");
+            let locals = self
+                .members_like(member, existing, names)
+                .map_err(|reason| InitialError::NoMatch { id, urls: urls(), reason })?;
+            // DIFF(etcd): etcd takes the first match, even twice. The member may then run under the
+            // ID of another, or under one that the cluster does not know.
+            match locals[..] {
+                [local] if !matches.values().any(|taken| *taken == local) => {
+                    matches.insert(id, local);
+                }
+                _ => return Err(InitialError::Ambiguous { id, urls: urls() }),
+            }
         }
-        self.members = locals.into_iter().map(|member| (member.id, member)).collect();
+        let adopt = |(id, local): (u64, &Member)| (id, Member { id, ..local.clone() });
+        self.members = matches.into_iter().map(adopt).collect();
         Ok(())
+    }
+
+    /// The members that have the peer URLs of `member`, which belongs to `existing`. Resolved names
+    /// count only among members that both clusters do not write alike. Without a match, returns how
+    /// the last member differs.
+    fn members_like(
+        &self,
+        member: &Member,
+        existing: &Self,
+        names: &Names,
+    ) -> Result<Vec<&Member>, String> {
+        if let Some(local) = self.member_with_urls_of(member) {
+            return Ok(vec![local]);
+        }
+        let mut reason = String::from("<nil>");
+        let is_match = |local: &&Member| {
+            let same = names.compare(&sorted(&member.peer_urls), &sorted(&local.peer_urls));
+            same.map_err(|err| reason = err).is_ok()
+                && existing.member_with_urls_of(local).is_none()
+        };
+        let locals: Vec<_> = self.members.values().filter(is_match).collect();
+        if locals.is_empty() { Err(reason) } else { Ok(locals) }
+    }
+
+    fn member_with_urls_of(&self, other: &Member) -> Option<&Member> {
+        self.members
+            .values()
+            .find(|member| names::are_same_urls(&member.peer_urls, &other.peer_urls))
     }
 }

@@ -71,4 +71,14 @@ pub enum InitialError {
         /// How the URLs differ from those of the member that was compared last.
         reason: String,
     },
+    /// The peer URLs of several members resolve to the same addresses.
+    #[error(
+        "PeerURLs: existing member ({id:x}, [{urls}]) cannot be told from another with the same addresses; write the peer URLs in --initial-cluster as `etcdctl member list` shows them"
+    )]
+    Ambiguous {
+        /// One of these members.
+        id: u64,
+        /// Its URLs.
+        urls: String,
+    },
 }

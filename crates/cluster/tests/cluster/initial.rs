@@ -147,3 +147,31 @@ fn a_running_cluster_gives_its_ids() {
         )
     );
 }
+
+/// All names resolve to one address, as with a wildcard record or a wrong hosts file.
+#[test]
+fn a_joining_member_gets_no_id_from_an_ambiguous_name() {
+    let address = "10.0.0.1:1".parse().expect("an address");
+    let names: Names =
+        ["p:1", "q:1", "r:1", "s:1"].into_iter().map(|name| (name.into(), Ok(address))).collect();
+    let cases = [
+        ("a=http://p:1,b=http://10.0.0.2:1", "a=http://q:1,b=http://10.0.0.2:1", true),
+        ("a=http://p:1,b=http://q:1", "a=http://p:1,b=http://q:1", true),
+        ("a=http://p:1,b=http://q:1", "a=http://p:1,b=http://r:1", true),
+        ("a=http://p:1,b=http://q:1", "a=http://r:1,b=http://s:1", false),
+        ("a=http://p:1,b=http://q:1", "a=http://10.0.0.1:1,b=http://10.0.0.2:1", false),
+        ("a=http://p:1,b=http://10.0.0.1:1", "a=http://10.0.0.2:1,b=http://10.0.0.1:1", false),
+    ];
+    let ids = |cluster: &Cluster| -> Vec<(u64, String)> {
+        cluster.members().map(|member| (member.id, member.name.clone())).collect()
+    };
+    // The tokens vary the order of the IDs.
+    for token in ["1", "2", "3", "4", "5", "6", "7", "8"] {
+        for (running, flag, joins) in cases {
+            let existing = Cluster::bootstrap(&initial(running), token).expect("ids");
+            let mut local = Cluster::bootstrap(&initial(flag), "other").expect("ids");
+            let assigned = local.assign_ids(&existing, &names).ok().map(|()| ids(&local));
+            assert_eq!(assigned, joins.then(|| ids(&existing)), "{running} and {flag}");
+        }
+    }
+}

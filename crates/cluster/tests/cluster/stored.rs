@@ -188,6 +188,7 @@ fn json_of_members() {
     assert_eq!(json, format!("[{},{},{}]", cases[0].1, cases[1].1, cases[2].1));
     assert_eq!(members_from_json(json.as_bytes()).expect("read"), list);
     assert_eq!(members_from_json(b"null").expect("read"), []);
+    assert!(members_from_json(b"[null]").is_err());
     assert_eq!(promote_context(5), "{\"id\":5,\"peerURLs\":null,\"isPromote\":true}");
 
     let lenient = "{\"name\":null,\"clientURLs\":null,\"isPromote\":false,\"new\":{},\"id\":3}";

@@ -261,7 +261,9 @@ fn initial_cluster_advice(error: &InitialError, words: &MemberWords) -> String {
         E::NoUrls | E::Url(_) | E::DuplicateUrl(_) | E::Unset | E::IdenticalId(_) | E::NoId => {
             "list each member in --initial-cluster as NAME=SCHEME://HOST:PORT, with a peer URL of its own. `etcd check-config FLAGS` checks the result"
         }
-        E::UnequalCount | E::NoMatch { .. } => return membership_mismatch(words),
+        E::UnequalCount | E::NoMatch { .. } | E::Ambiguous { .. } => {
+            return membership_mismatch(words);
+        }
     };
     advice.to_owned()
 }
