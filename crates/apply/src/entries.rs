@@ -25,7 +25,11 @@ impl Applier {
         out: &mut Output,
         observer: &mut Observer<'_>,
     ) {
+        let previous_term = self.applied.term;
         entries.iter().for_each(|entry| self.apply(entry, now, out, observer));
+        if self.applied.term != previous_term {
+            self.propose_first_version(out);
+        }
         self.propose_snapshot();
     }
 

@@ -42,7 +42,13 @@ impl Applier {
         }
         self.published_at = None;
         self.publish_attributes(now, out);
-        if self.cluster.version().is_none() {
+        self.propose_first_version(out);
+    }
+
+    /// Proposes the version of a cluster that has none. Only a leader that has applied an entry of
+    /// its own term knows this. Before that, its proposal could follow and undo a higher version.
+    pub(crate) fn propose_first_version(&mut self, out: &mut Output) {
+        if self.leader_term == Some(self.applied.term) && self.cluster.version().is_none() {
             let ver = self.options.cluster_version.to_string();
             let request = api::membershippb::ClusterVersionSetRequest { ver };
             self.propose_as_leader(OpRef::ClusterVersionSet(&encode(&request)), out);

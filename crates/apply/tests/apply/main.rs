@@ -1,6 +1,7 @@
 //! Tests of the applier with a real backend on an in-memory disk.
 
 mod catch_up;
+mod cluster_version;
 mod compatibility;
 mod defragment;
 mod deletion;

@@ -32,7 +32,7 @@ pub const INFLIGHT_MESSAGES_MAX: usize = 512;
 /// The maximum number of bytes of committed entries that apply gets before it has acknowledged any.
 const COMMITTED_BYTES_MAX: u64 = 16 << 20;
 
-/// The maximum number of bytes of uncommitted proposals, as in etcd.
+/// The maximum number of bytes of uncommitted proposals in one term.
 const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
 
 /// Options of a [`Replica`].
@@ -99,6 +99,23 @@ pub enum Boot {
         /// The index of the last entry whose effect is on disk in the backend.
         applied: u64,
     },
+}
+
+impl Boot {
+    /// Whether the member is known to be the only one of its cluster. After a crash, the database
+    /// may lack members that the WAL adds.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        match self {
+            Self::New(members) => members.len() == 1,
+            Self::Join => false,
+            Self::Restart { entries, conf_state, applied, .. } => {
+                let mut unapplied = entries.iter().filter(|entry| entry.index > *applied);
+                conf_state.voters.len() + conf_state.learners.len() == 1
+                    && !unapplied.any(|entry| entry.entry_type.is_conf_change())
+            }
+        }
+    }
 }
 
 /// Why a replica could not be created.

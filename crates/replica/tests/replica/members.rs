@@ -7,6 +7,7 @@ mod early_change;
 mod elections;
 mod forwarding;
 mod leases;
+mod membership;
 mod messages;
 mod placement;
 mod retention;

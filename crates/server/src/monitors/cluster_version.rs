@@ -58,6 +58,13 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, version_pin: VersionPin) {
                 // The same proposal is already in flight.
                 continue;
             }
+            // The decision is outdated if the cluster has changed meanwhile, or will with entries
+            // that this leader has not applied yet.
+            if requests.linearizable_read().await.is_err()
+                || !has_same_basis(&cluster, &requests.state.cluster())
+            {
+                continue;
+            }
             last_proposal = proposal;
             info!(
                 from = cluster.version().map(Version::major_minor),
@@ -141,6 +148,13 @@ fn target_version(
     if current < next && current.is_valid_change(next) { Some(next) } else { None }
 }
 
+/// Whether two states of the cluster agree in all that [`target_version`] depends on.
+fn has_same_basis(before: &Cluster, now: &Cluster) -> bool {
+    before.version() == now.version()
+        && before.downgrade() == now.downgrade()
+        && before.members().map(|member| member.id).eq(now.members().map(|member| member.id))
+}
+
 /// Whether all members have the version to which the cluster is being downgraded.
 fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
     let downgrade = cluster.downgrade();
@@ -182,7 +196,7 @@ mod tests {
     use std::path::Path;
 
     use backend::Backend;
-    use cluster::Downgrade;
+    use cluster::{Downgrade, Member};
     use platform::MemDisk;
 
     use super::*;
@@ -222,6 +236,24 @@ mod tests {
                 "{current} {versions:?}"
             );
             assert!(!is_downgraded(&cluster, versions));
+        }
+    }
+
+    #[test]
+    fn a_decision_ends_with_the_version_the_downgrade_or_the_members() {
+        let mut backend = backend();
+        let with_members = |ids: &[u64]| {
+            Cluster::from_members(1, ids.iter().map(|&id| Member { id, ..Member::default() }))
+        };
+        let before = with_members(&[1, 2]);
+        let mut raised = before.clone();
+        raised.set_version(v(7, 0), &mut backend);
+        let mut downgrading = before.clone();
+        let downgrade = Downgrade { target_version: "3.6.0".to_owned(), enabled: true };
+        downgrading.set_downgrade(downgrade, &mut backend);
+        assert!(has_same_basis(&before, &before));
+        for now in [raised, downgrading, with_members(&[1, 2, 3]), with_members(&[1, 3])] {
+            assert!(!has_same_basis(&before, &now), "{now:?}");
         }
     }
 

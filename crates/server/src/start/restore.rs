@@ -67,8 +67,7 @@ pub(crate) fn restore<D: Disk>(
         check_pages(start_mode, &backend.reader()).map_err(Refusal::from)?;
     }
     // With several members, the version is raised once the versions of all of them are known.
-    let is_single_member = peers.is_empty() && cluster.members().len() < 2;
-    let first_version = if is_single_member { version_pin.highest() } else { Version::CLUSTER_MIN };
+    let first_version = if boot.is_alone() { version_pin.highest() } else { Version::CLUSTER_MIN };
     let saved_index =
         index_cache::load(&config.files(), start_mode, &cluster, &mut storage.committer);
     let (mut applier, hub) = Applier::restore_with(
