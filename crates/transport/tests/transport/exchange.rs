@@ -233,6 +233,12 @@ struct FakePeer {
 
 impl FakePeer {
     fn start(stream: &'static [u8]) -> Self {
+        let head =
+            "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\nTransfer-Encoding: chunked\r\n\r\n";
+        Self::responding(head, stream)
+    }
+
+    fn responding(response: &'static str, stream: &'static [u8]) -> Self {
         let (listener, url) = listen();
         let (sender, requests) = channel();
         thread::spawn(move || {
@@ -242,7 +248,6 @@ impl FakePeer {
                 let len = connection.read(&mut head).unwrap_or(0);
                 let head = String::from_utf8_lossy(&head[..len]).into_owned();
                 let line = head.lines().next().unwrap_or_default().to_owned();
-                let response = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\nTransfer-Encoding: chunked\r\n\r\n";
                 let _ = connection.write_all(response.as_bytes());
                 let _ = connection.write_all(stream);
                 open.push(connection);
@@ -282,6 +287,32 @@ fn a_stream_of_garbage_is_closed_and_redialled() {
         one.transport.add_peer(2, std::slice::from_ref(&fake.url)).expect("a URL");
         fake.wait("GET /raft/stream/msgapp/1 ", 2);
         one.wait_no_message();
+    }
+}
+
+#[test]
+fn a_stream_with_a_malformed_version_is_redialled() {
+    let fake = FakePeer::responding("HTTP/1.1 200 OK\r\nX-Server-Version: v3\r\n\r\n", b"");
+    let one = Node::start(1);
+    one.transport.add_peer(2, std::slice::from_ref(&fake.url)).expect("a URL");
+    fake.wait("GET /raft/stream/msgapp/1 ", 2);
+}
+
+/// A peer URL may reach another member, which must not make the sender stop.
+#[test]
+fn only_a_rejection_that_names_the_removal_means_that_the_sender_was_removed() {
+    const FORBIDDEN: &str = "HTTP/1.1 403 Forbidden\r\nContent-Length: 15\r\n\r\n";
+    for (body, is_removed) in [(b"mismatch member", false), (b"removed member\n", true)] {
+        let fake = FakePeer::responding(FORBIDDEN, body);
+        let one = Node::start(1);
+        one.transport.add_peer(2, std::slice::from_ref(&fake.url)).expect("a URL");
+        one.transport.send(vec![message(MessageType::Vote, 1, 2)]);
+        let outcome = one.wait("the rejection", |event| match event {
+            Event::Removed => Some(true),
+            Event::Unreachable(_) => Some(false),
+            _ => None,
+        });
+        assert_eq!(outcome, is_removed);
     }
 }
 

@@ -22,6 +22,8 @@ const CASES: &[Case] = &[
     ("POST /raft", VALID_HEADERS, "\x08\x05\x10\x09\x18\x02", &["HTTP/1.1 500 ", "\r\n\r\nerror processing raft message\n"]),
     ("POST /raft", VALID_HEADERS, "\x08\x05\x10\x01\x18\x05", &["HTTP/1.1 500 "]),
     ("POST /raft", VALID_HEADERS, "\x08\x05\x10\x01\x18\x02", &["HTTP/1.1 204 "]),
+    // A MsgVote from member 7, which is not a peer, and whose URLs cannot be used.
+    ("POST /raft", "X-Server-From: 7\r\nX-Server-Version: 3.7.5\r\nX-Etcd-Cluster-ID: c1\r\nX-PeerURLs: junk,:\r\n", "\x08\x05\x10\x01\x18\x07", &["HTTP/1.1 204 "]),
     ("GET /raft/stream/msgapp/2", "", "", &["HTTP/1.1 412 ", "x-server-version: 3.7.5\r\n", "incompatible version\n"]),
     ("GET /raft/stream/other/2", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
     ("GET /raft/stream/msgapp", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
