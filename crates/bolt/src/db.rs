@@ -61,6 +61,8 @@ pub struct Db<D: Disk> {
     /// In ascending order of their transactions. The last one is the last commit; the others still
     /// have readers.
     snapshots: Vec<Arc<Snapshot>>,
+    /// The meta page that has the last commit, 0 or 1.
+    meta_page: u64,
     /// The free pages, which the first write transaction finds.
     freelist: Option<Freelist>,
     /// The pages that the freelist scan found unsafe for bbolt. The next commit rewrites them.
@@ -100,7 +102,8 @@ impl<D: Disk> Db<D> {
             disk.sync_dir_if_possible(parent).map_err(Error::disk("sync folder", parent))?;
         }
         let path = Arc::new(path.to_owned());
-        let (pages, file_len) = open_pages(&file, &path, options.map_bytes)?;
+        let (meta, meta_page) = read_meta(&*file, &path)?;
+        let (pages, file_len) = open_pages(&file, &path, meta, options.map_bytes)?;
         let has_stale_readers = file.is_read_elsewhere().map_err(Error::disk("lock", &path))?;
         Ok(Self {
             disk,
@@ -111,6 +114,7 @@ impl<D: Disk> Db<D> {
             has_stale_readers,
             reader_count: Arc::new(()),
             snapshots: vec![Arc::new(Snapshot::new(pages))],
+            meta_page,
             freelist: None,
             malformed: Vec::new(),
             buffer: PageBuffer::default(),
@@ -223,7 +227,7 @@ impl<D: Disk> Db<D> {
         // Like any commit, this needs the free pages, and is rejected after a failure.
         drop(self.begin_write()?);
         let meta = self.latest_snapshot().pages.meta;
-        let meta = Meta { txid: meta.txid + 1, note: self.note, ..meta };
+        let meta = Meta { txid: self.next_txid(), note: self.note, ..meta };
         let (_, mut buffer) = self.begin_commit();
         self.write_pages(&mut buffer, &meta)?;
         self.publish(meta, BTreeMap::new())?;
@@ -286,6 +290,14 @@ impl<D: Disk> Db<D> {
         self.snapshots.last().expect("the last commit is always there")
     }
 
+    /// The ID of the next commit, which also chooses its meta page. That must not be the page of
+    /// the last commit, which a torn write would destroy. A snapshot has its commit on the first
+    /// page even if the ID is odd, so an ID may be skipped.
+    pub(crate) fn next_txid(&self) -> u64 {
+        let last = self.latest_snapshot().pages.meta;
+        last.txid + if last.slot() == self.meta_page { 1 } else { 2 }
+    }
+
     /// Returns the free pages and the buffer for a commit. The database counts as failed until
     /// [`Db::end_commit`].
     pub(crate) fn begin_commit(&mut self) -> (&mut Freelist, PageBuffer) {
@@ -313,6 +325,7 @@ impl<D: Disk> Db<D> {
             self.file_len = len;
         }
         buffer.flush(&self.latest_snapshot().pages)?;
+        self.meta_page = meta.slot();
         if known_bug!("meta-page-before-data") {
             self.write_at(&meta.encode_with_note(), meta.slot() * page_size)?;
             return self.sync_data();
@@ -397,7 +410,8 @@ pub fn read_if_initialised(file: &Arc<impl File>, path: &Path) -> Result<Option<
 }
 
 fn view(file: &Arc<impl File>, path: &Path) -> Result<ReadTx, Error> {
-    let (pages, _) = open_pages(file, &Arc::new(path.to_owned()), 0)?;
+    let (meta, _) = read_meta(&**file, path)?;
+    let (pages, _) = open_pages(file, &Arc::new(path.to_owned()), meta, 0)?;
     Ok(ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default()))
 }
 
@@ -412,9 +426,9 @@ fn check_lock(acquired: std::io::Result<bool>, path: &Path) -> Result<(), Error>
 fn open_pages<F: File>(
     file: &Arc<F>,
     path: &Arc<PathBuf>,
+    meta: Meta,
     map_bytes: u64,
 ) -> Result<(Pages, u64), Error> {
-    let meta = read_meta(&**file, path)?;
     let file_len = file.len().map_err(Error::disk("measure", path))?;
     if file_len < meta.size() {
         // Reading a map beyond the end of its file kills the process.
@@ -452,8 +466,9 @@ fn map_file<F: File>(
     file.map(rounded).map_err(Error::disk("map", path))
 }
 
-/// Whether the file is empty, or its creation was interrupted: its first two pages are written
-/// last, and only a commit makes it longer than four pages.
+/// Whether the file is empty, or its creation was interrupted, also by bbolt. Then it is not a
+/// complete empty database, and each of its bytes is either zero or the one that belongs there. Any
+/// other byte may be data, even if both meta pages are lost.
 fn is_uninitialised<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     let len = file.len().map_err(Error::disk("measure", path))?;
     if len == 0 || len > INITIAL_PAGES * u64::from(PAGE_BYTES_MAX) {
@@ -461,20 +476,34 @@ fn is_uninitialised<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     }
     let mut bytes = vec![0; len as usize];
     file.read_exact_at(&mut bytes, 0).map_err(Error::disk("read", path))?;
-    let Some(leading_zero_bytes) = bytes.iter().position(|byte| *byte != 0) else {
-        return Ok(true);
+    let is_part_of = |whole: Vec<u8>| {
+        bytes != whole && bytes.iter().zip(&whole).all(|(byte, due)| *byte == 0 || byte == due)
     };
-    // Page 2 is written first and begins with its ID, so the position of the first byte that is not
-    // zero gives the page size.
-    let page_size = leading_zero_bytes / 2;
-    let is_partly_initialised = page_size.is_power_of_two()
-        && page_size >= PAGE_BYTES_MIN as usize
-        && len <= INITIAL_PAGES * page_size as u64;
-    Ok(is_partly_initialised)
+    let page_sizes = (PAGE_BYTES_MIN.ilog2()..=PAGE_BYTES_MAX.ilog2()).map(|bits| 1_u32 << bits);
+    let possible_sizes = page_sizes.filter(|size| len <= INITIAL_PAGES * u64::from(*size));
+    Ok(possible_sizes.map(empty_database).any(is_part_of))
 }
 
-/// Writes an empty database with the same bytes as bbolt, in an order that leaves no valid meta
-/// page if it is interrupted.
+/// The bytes of a new database, which are the same as bbolt's.
+fn empty_database(page_size: u32) -> Vec<u8> {
+    let mut bytes = vec![0; INITIAL_PAGES as usize * page_size as usize];
+    for (id, page) in (0..).zip(bytes.chunks_mut(page_size as usize)) {
+        let mut head = Vec::new();
+        if id < 2 {
+            let root = StoredBucket { root: Pointer::unchecked(3), sequence: 0 };
+            let high_water = INITIAL_PAGES;
+            let meta = Meta { page_size, root, freelist: 2, high_water, txid: id, note: None };
+            head = meta.encode(id);
+        } else {
+            let flags = if id == 2 { FLAG_FREELIST } else { FLAG_LEAF };
+            PageHeader { id, flags, count: 0, overflow: 0 }.encode(&mut head);
+        }
+        page[..head.len()].copy_from_slice(&head);
+    }
+    bytes
+}
+
+/// Writes an empty database, in an order that leaves no valid meta page if it is interrupted.
 fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), Error> {
     let page_size = options.page_size;
     let sizes = PAGE_BYTES_MIN..=PAGE_BYTES_MAX;
@@ -483,34 +512,18 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
         true => Ok(()),
         false => file.sync_data().map_err(Error::disk("sync", path)),
     };
-    let pad_to_page = |mut bytes: Vec<u8>| {
-        bytes.resize(page_size as usize, 0);
-        bytes
-    };
-    let mut bytes = Vec::new();
-    for (id, flags) in [(2, FLAG_FREELIST), (3, FLAG_LEAF)] {
-        let mut header = Vec::new();
-        PageHeader { id, flags, count: 0, overflow: 0 }.encode(&mut header);
-        bytes.extend(pad_to_page(header));
-    }
-    let write_error = Error::disk("write", path);
-    file.write_all_at(&bytes, 2 * u64::from(page_size)).map_err(write_error)?;
+    let bytes = empty_database(page_size);
+    let (meta_pages, other_pages) = bytes.split_at(2 * page_size as usize);
+    file.write_all_at(other_pages, meta_pages.len() as u64).map_err(Error::disk("write", path))?;
     sync()?;
-    bytes.clear();
-    for txid in [0, 1] {
-        let root = StoredBucket { root: Pointer::unchecked(3), sequence: 0 };
-        let meta =
-            Meta { page_size, root, freelist: 2, high_water: INITIAL_PAGES, txid, note: None };
-        bytes.extend(pad_to_page(meta.encode(txid)));
-    }
-    file.write_all_at(&bytes, 0).map_err(Error::disk("write", path))?;
+    file.write_all_at(meta_pages, 0).map_err(Error::disk("write", path))?;
     sync()
 }
 
-/// Returns the valid meta page with the higher transaction ID. The page size in the first one tells
-/// where the second one is. If the first one is invalid, the second one is searched for at every
-/// possible page size.
-pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
+/// Returns the valid meta page with the higher transaction ID, and its number. The page size in the
+/// first one tells where the second one is. If the first one is invalid, the second one is searched
+/// for at every possible page size.
+pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<(Meta, u64), Error> {
     let read =
         |offset: u64| -> Result<Result<(Meta, [u8; META_WITH_NOTE_BYTES]), &'static str>, Error> {
             let mut bytes = [0; META_WITH_NOTE_BYTES];
@@ -526,9 +539,10 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
         };
     // Do not fall back to the older meta page if the root checksum is corrupted: that would lose a
     // completed commit.
-    let with_trailer = |(meta, bytes): (Meta, [u8; META_WITH_NOTE_BYTES])| {
+    let with_trailer = |meta: Meta, bytes: [u8; META_WITH_NOTE_BYTES], page: u64| {
         let meta = Meta { note: meta.decode_note(&bytes), ..meta };
-        meta.with_trailer(&bytes).map_err(|reason| Error::corrupted(path, meta.slot(), reason))
+        let meta = meta.with_trailer(&bytes);
+        Ok((meta.map_err(|reason| Error::corrupted(path, page, reason))?, page))
     };
     let reason = match read(0)? {
         Ok((first, bytes)) => {
@@ -536,16 +550,18 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
                 && second.page_size == first.page_size
                 && second.txid > first.txid
             {
-                return with_trailer((second, second_bytes));
+                return with_trailer(second, second_bytes, 1);
             }
-            return with_trailer((first, bytes));
+            return with_trailer(first, bytes, 0);
         }
         Err(reason) => reason,
     };
     let mut page_size = PAGE_BYTES_MIN;
     while page_size <= PAGE_BYTES_MAX {
         match read(u64::from(page_size))? {
-            Ok((meta, bytes)) if meta.page_size == page_size => return with_trailer((meta, bytes)),
+            Ok((meta, bytes)) if meta.page_size == page_size => {
+                return with_trailer(meta, bytes, 1);
+            }
             _ => page_size *= 2,
         }
     }

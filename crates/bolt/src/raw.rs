@@ -100,7 +100,7 @@ impl RawFile {
     pub fn open<D: Disk>(disk: &D, path: &Path) -> Result<Self, Error> {
         let file = open_locked(disk, path, Open::Read)?;
         let (page_size, meta) = match read_meta(&file, path) {
-            Ok(meta) => (meta.page_size, Some(meta)),
+            Ok((meta, _)) => (meta.page_size, Some(meta)),
             Err(error) => (probe_page_size(&file).ok_or(error)?, None),
         };
         let len = file.len().map_err(Error::disk("measure", path))?;

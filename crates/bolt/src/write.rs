@@ -128,6 +128,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     fn write(self) -> Result<&'db mut Db<D>, Error> {
         let Self { db, mut root, mut base, is_balanced, has_checksums } = self;
         let mut meta = base.pages.meta;
+        let txid = db.next_txid();
         let (freelist, buffer) = db.begin_commit();
         if !is_balanced {
             root.rebalance(&mut base)?;
@@ -136,7 +137,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
             pages: &base.pages,
             freelist,
             freed_extents: &mut base.freed_extents,
-            txid: meta.txid + 1,
+            txid,
             has_checksums,
             high_water: meta.high_water,
             buffer,
@@ -155,7 +156,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
             db.end_commit(buffer);
             return Ok(db);
         }
-        meta.txid += 1;
+        meta.txid = txid;
         meta.note = db.note;
         if meta.freelist != FREELIST_NONE {
             let (header, _) = base.pages.raw(Pointer::unchecked(meta.freelist))?;

@@ -313,6 +313,38 @@ proptest! {
     }
 }
 
+/// A process that is killed in a commit can leave a meta page that is only in the page cache. The
+/// next process reuses the pages that this commit has freed, so it must never be lost.
+#[test]
+fn what_a_restart_has_read_survives_a_power_failure() {
+    for after in 0.. {
+        let disk = MemDisk::new();
+        disk.set_fault(Some(Fault { after, error: std::io::ErrorKind::Other }));
+        let run = || {
+            let (mut backend, mut committer) =
+                Backend::open(disk.clone(), Path::new(PATH), options())?;
+            for index in 1..=3 {
+                backend.put(Bucket::Key, b"key", vec![index as u8; 5000].into());
+                backend.set_consistent_index(index, 1);
+                let batch = backend.freeze().expect("something to write");
+                backend.handle_committed(committer.commit(batch)?);
+                backend.handle_committed(committer.defrag()?);
+            }
+            Ok::<_, backend::Error>(())
+        };
+        let is_finished = run().is_ok();
+        disk.set_fault(None);
+        let (restarted, _committer) = open(&disk);
+        let durable = bolt::open_read_only(&disk.crashed(), Path::new(PATH)).expect("a database");
+        assert!(bolt::check(&durable).is_empty());
+        let durable_index = ConsistentIndex::of_file(&durable).expect("an index");
+        assert_eq!(durable_index, restarted.consistent_index(), "killed after {after} operations");
+        if is_finished {
+            break;
+        }
+    }
+}
+
 #[test]
 fn a_batch_is_due_when_it_is_full_or_old() {
     let disk = MemDisk::new();

@@ -5,6 +5,7 @@ mod bulk;
 mod checksums;
 mod corruption;
 mod file;
+mod meta_pages;
 mod model;
 mod salvage;
 mod shape;
