@@ -520,3 +520,25 @@ fn a_parent_that_cannot_be_fsynced_is_accepted_unless_its_disk_fails() {
         assert_eq!([is_created, is_opened], [is_accepted; 2], "{error}");
     }
 }
+
+/// Fails each listing of a directory.
+#[derive(Clone, Debug)]
+struct Unlistable;
+
+impl Layer for Unlistable {
+    fn before(&self, _: &Path, call: Call<'_>) -> std::io::Result<()> {
+        if call == Call::List { Err(ErrorKind::OutOfMemory.into()) } else { Ok(()) }
+    }
+}
+
+#[test]
+fn a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one() {
+    let disk = disk();
+    fill(&mut create(&disk, 4096), 1, 1..=3, 10);
+    let before = disk.fingerprint();
+    let unlistable = Layered::new(disk.clone(), Unlistable);
+    assert!(matches!(wal::exists(&unlistable, dir()), Err(Error::Io { .. })));
+    let created = Wal::create(unlistable, dir(), &METADATA, options(4096));
+    assert!(matches!(created, Err(Error::Io { .. })));
+    assert_eq!(disk.fingerprint(), before);
+}
