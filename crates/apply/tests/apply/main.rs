@@ -7,6 +7,7 @@ mod defragment;
 mod deletion;
 mod entries;
 mod full_disk;
+mod installation;
 mod learners;
 mod member;
 mod permissions;
