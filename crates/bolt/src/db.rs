@@ -479,8 +479,7 @@ fn is_uninitialised<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     let is_part_of = |whole: Vec<u8>| {
         bytes != whole && bytes.iter().zip(&whole).all(|(byte, due)| *byte == 0 || byte == due)
     };
-    let page_sizes = (PAGE_BYTES_MIN.ilog2()..=PAGE_BYTES_MAX.ilog2()).map(|bits| 1_u32 << bits);
-    let possible_sizes = page_sizes.filter(|size| len <= INITIAL_PAGES * u64::from(*size));
+    let possible_sizes = page_sizes().filter(|size| len <= INITIAL_PAGES * u64::from(*size));
     Ok(possible_sizes.map(empty_database).any(is_part_of))
 }
 
@@ -556,14 +555,29 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<(Meta, u64), E
         }
         Err(reason) => reason,
     };
-    let mut page_size = PAGE_BYTES_MIN;
-    while page_size <= PAGE_BYTES_MAX {
-        match read(u64::from(page_size))? {
-            Ok((meta, bytes)) if meta.page_size == page_size => {
-                return with_trailer(meta, bytes, 1);
-            }
-            _ => page_size *= 2,
+    for page_size in page_sizes() {
+        if let Ok((meta, bytes)) = read(u64::from(page_size))?
+            && meta.page_size == page_size
+            && !has_leaf_before(file, path, page_size)?
+        {
+            return with_trailer(meta, bytes, 1);
         }
     }
     Err(Error::corrupted(path, 0, format!("{reason}, and there is no valid second meta page")))
+}
+
+/// Whether a leaf of a smaller page size begins before `offset`. What looks like the second meta
+/// page there is then a part of a client's value.
+fn has_leaf_before<F: File>(file: &F, path: &Path, offset: u32) -> Result<bool, Error> {
+    let mut bytes = vec![0; offset as usize];
+    file.read_exact_at(&mut bytes, 0).map_err(Error::disk("read", path))?;
+    let is_leaf = |(id, page): (u64, &[u8])| {
+        PageHeader::decode(page).is_some_and(|header| header.id == id && header.flags == FLAG_LEAF)
+    };
+    Ok(page_sizes().any(|size| (0..).zip(bytes.chunks(size as usize)).skip(2).any(is_leaf)))
+}
+
+/// The page sizes that a file can have, in ascending order.
+fn page_sizes() -> impl Iterator<Item = u32> {
+    (PAGE_BYTES_MIN.ilog2()..=PAGE_BYTES_MAX.ilog2()).map(|bits| 1 << bits)
 }

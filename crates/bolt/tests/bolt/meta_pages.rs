@@ -128,3 +128,29 @@ fn data_behind_lost_meta_pages_is_not_taken_for_an_interrupted_creation() {
         }
     }
 }
+
+#[test]
+fn a_value_is_not_taken_for_the_second_meta_page() {
+    const LARGE_PAGE: usize = 8 * PAGE;
+    let other_disk = MemDisk::new();
+    drop(open(&other_disk, LARGE_PAGE).expect("open"));
+    let mut other = bytes_of(&other_disk);
+    let disk = MemDisk::new();
+    let mut db = open(&disk, PAGE).expect("open");
+    let mut tx = db.begin_write().expect("begin");
+    let value = vec![7; 5 * LARGE_PAGE];
+    tx.create_bucket_if_missing(b"b").expect("bucket").put(b"k", &value).expect("put");
+    tx.commit().expect("commit");
+
+    let mut bytes = bytes_of(&disk);
+    let in_value = &mut bytes[LARGE_PAGE..4 * LARGE_PAGE];
+    assert!(in_value.iter().all(|byte| *byte == 7));
+    in_value.copy_from_slice(&other[LARGE_PAGE..]);
+    bytes[..2 * PAGE].fill(0xa5);
+    assert!(matches!(open(&disk_with(&bytes), PAGE), Err(Error::Corrupted(_))));
+
+    // The real second meta page of such a page size is found.
+    other[..LARGE_PAGE].fill(0xa5);
+    let db = open(&disk_with(&other), PAGE).expect("open");
+    assert_eq!(db.begin_read().page_size() as usize, LARGE_PAGE);
+}
