@@ -49,6 +49,11 @@ pub struct Options {
     /// Whether expensive ranges in transactions are deferred to the caller, in
     /// [`Output::unfinished`].
     pub defers_long_ranges: bool,
+    /// The most bytes of key-value pairs that the ranges of one transaction may return.
+    pub response_bytes_max: usize,
+    /// The last entry of the Raft log at startup. What this process proposes gets a higher term, or
+    /// the same term and a higher index. So no client awaits the entries up to this one.
+    pub last_replayed: EntryId,
     /// A DeleteRange or LeaseRevoke of more keys runs incrementally, with this many keys per tick.
     /// With `None`, it completes when its entry is applied.
     pub deletion_step_keys: Option<NonZeroUsize>,
@@ -117,6 +122,8 @@ impl Default for Options {
             snapshot_count: 10_000,
             snapshot_bytes: 128 << 20,
             defers_long_ranges: false,
+            response_bytes_max: api::frame::MESSAGE_BYTES_MAX,
+            last_replayed: EntryId::default(),
             deletion_step_keys: None,
             lease_ttl_min: 2,
             lease_checkpoint_persist: false,

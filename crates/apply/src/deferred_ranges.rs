@@ -8,7 +8,7 @@
 use api::request::RangeRequestRef;
 use mvcc::Pinned;
 
-use crate::txn::{DeferredRange, PinnedView, range_outcome};
+use crate::txn::{DeferredRange, PinnedView, ResponseSize, range_outcome};
 use crate::{OpOutcome, Outcome, RangeOutcome, Reply};
 
 /// The reply to a transaction, without the records and counts of its deferred ranges. It blocks
@@ -25,22 +25,38 @@ pub(crate) struct DeferredRanges {
     /// The store right after the transaction.
     pub(crate) store: Pinned,
     pub(crate) ranges: Vec<DeferredRange>,
+    pub(crate) size: ResponseSize,
 }
 
 impl UnfinishedReply {
-    /// Reads the ranges. Calls `yield_now` after every few keys.
+    /// The request ID.
     #[must_use]
-    pub fn finish(self, yield_now: &dyn Fn()) -> Reply {
+    pub fn id(&self) -> u64 {
+        self.reply.id
+    }
+
+    /// The reply without its ranges, for a client that no longer waits.
+    #[must_use]
+    pub fn abandon(self) -> Reply {
+        self.reply
+    }
+
+    /// Reads the ranges. Calls `is_cancelled` after every few keys, and leaves the remaining ranges
+    /// empty once it returns true.
+    #[must_use]
+    pub fn finish(self, is_cancelled: &dyn Fn() -> bool) -> Reply {
         let Self { mut reply, deferred_ranges } = self;
-        let view = PinnedView { store: &deferred_ranges.store, yield_now };
-        for DeferredRange { path, request } in &deferred_ranges.ranges {
+        let DeferredRanges { store, ranges, mut size } = deferred_ranges;
+        let view = PinnedView { store: &store, is_cancelled };
+        for DeferredRange { path, request } in &ranges {
             let Ok(Outcome::Txn(outcome)) = &mut reply.result else { break };
             let response = response_at(&mut outcome.responses, path);
             let request = RangeRequestRef::decode(request).expect("apply has encoded it");
-            match range_outcome(&view, &request) {
+            match range_outcome(&view, &request, &mut size) {
                 Ok(result) => *response = RangeOutcome { revision: response.revision, ..result },
-                // The store is corrupted, or a snapshot is replacing it. The error leaves open
-                // whether the transaction took effect.
+                Err(api::Error::Canceled) => break,
+                // The store is corrupted, a snapshot is replacing it, or the response is too large.
+                // The error leaves open whether the transaction took effect.
                 Err(_) => reply.result = Err(api::Error::Timeout),
             }
         }

@@ -88,10 +88,10 @@ impl Applier {
             .is_some_and(|keys| self.lessor.table().attached(id) > keys.get())
     }
 
-    /// Begins the deletion of a range for the request with this ID.
+    /// Begins the deletion of a range. `reply_to` is the ID of its request, if a client awaits it.
     pub(crate) fn start_range_deletion(
         &mut self,
-        id: u64,
+        reply_to: Option<u64>,
         delete: &DeleteRangeRequestRef<'_>,
         kind: DeletionKind,
     ) {
@@ -100,18 +100,17 @@ impl Applier {
             &mut self.backend,
             self.want_prev.get(),
             (delete.key, delete.range_end),
-            delete.prev_kv,
+            delete.prev_kv && reply_to.is_some(),
         );
-        self.start_deletion(id, tombstones, kind);
+        self.start_deletion(reply_to, tombstones, kind);
     }
 
     pub(crate) fn start_deletion(
         &mut self,
-        id: u64,
+        reply_to: Option<u64>,
         tombstones: mvcc::Deletion,
         kind: DeletionKind,
     ) {
-        let reply_to = self.is_local(id).then_some(id);
         // Preallocate, because a reallocation would copy everything within a single step.
         let reply_items = Vec::with_capacity(tombstones.keys());
         let later_events = Vec::new();

@@ -66,19 +66,22 @@ impl Applier {
     }
 
     fn apply_request(&mut self, entry: &Entry, out: &mut Output, observer: &mut Observer<'_>) {
+        let last = self.options.last_replayed;
+        let is_replayed = (entry.term, entry.index) <= (last.term, last.index);
         let execution = match InternalRequestRef::decode(&entry.data) {
             Ok(request) => {
                 let Entry { index, term, .. } = *entry;
                 self.backend.set_last_request(LastRequest { index, term, id: request.id });
-                self.execute_request(&request, &entry.data, out).or_else(|reason| {
+                self.execute_request(&request, &entry.data, is_replayed, out).or_else(|reason| {
                     let data = Bytes::from(api::unknown_fields::blank(&entry.data).ok_or(reason)?);
-                    self.execute_request(&InternalRequestRef::decode(&data)?, &data, out)
+                    let request = InternalRequestRef::decode(&data)?;
+                    self.execute_request(&request, &data, is_replayed, out)
                 })
             }
             Err(err) => match legacy::translate(&entry.data) {
                 Some(data) => {
                     let request = InternalRequestRef::decode(&data).expect("written just now");
-                    self.execute_request(&request, &data, out)
+                    self.execute_request(&request, &data, is_replayed, out)
                 }
                 None => Err(err.into()),
             },
@@ -89,6 +92,7 @@ impl Applier {
                 let side_effect = self.side_effect.take();
                 if let Some(result) = result
                     && self.is_local(id)
+                    && !is_replayed
                 {
                     let reply = Reply { side_effect, ..Reply::new(id, result) };
                     match self.deferred_ranges.take() {
@@ -112,9 +116,11 @@ impl Applier {
         &mut self,
         request: &InternalRequestRef<'_>,
         data: &Bytes,
+        is_replayed: bool,
         out: &mut Output,
     ) -> Result<(u64, Option<ApplyResult>), DecodeFailure> {
-        let applied = self.execute(request, data, self.is_local(request.id), out)?;
+        let is_awaited = self.is_local(request.id) && !is_replayed;
+        let applied = self.execute(request, data, is_awaited, out)?;
         match request.op {
             Some(OpRef::ClusterVersionSet(_)) => self.snapshot_to_avoid_replay(),
             Some(OpRef::ClusterMemberAttrSet(_)) => {

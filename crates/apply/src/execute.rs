@@ -17,7 +17,7 @@ use crate::deletion::DeletionKind;
 use crate::message::{Alarm, Output};
 use crate::quota;
 use crate::stats::Operations;
-use crate::txn::{self, Step, WriteView};
+use crate::txn::{self, Ranges, ResponseSize, Step, WriteView};
 use crate::{Applier, Outcome, SideEffect, TxnOutcome, compatibility, kv, legacy};
 
 /// `AlarmType` as on the wire.
@@ -39,7 +39,8 @@ pub(crate) type DecodeFailure = Box<dyn std::error::Error>;
 
 impl Applier {
     /// Applies a request. Returns `None` if the response is deferred or none is needed. `source` is
-    /// the buffer that contains the request's bytes.
+    /// the buffer that contains the request's bytes, and `is_awaited` whether this process has
+    /// proposed the request.
     ///
     /// # Errors
     /// If the request cannot be decoded. The state is then unchanged.
@@ -47,7 +48,7 @@ impl Applier {
         &mut self,
         request: &InternalRequestRef<'_>,
         source: &Bytes,
-        is_local: bool,
+        is_awaited: bool,
         out: &mut Output,
     ) -> Result<Option<ApplyResult>, DecodeFailure> {
         let Some(op) = request.op else {
@@ -55,7 +56,7 @@ impl Applier {
         };
         // As in etcd, only the proposing member executes a read-only request; the others skip it.
         // All members skip a Range entry.
-        if is_read_only(op) && (!is_local || matches!(op, OpRef::Range(_))) {
+        if is_read_only(op) && (!is_awaited || matches!(op, OpRef::Range(_))) {
             return Ok(None);
         }
         // A request that is rejected here is not counted in the metrics.
@@ -74,9 +75,9 @@ impl Applier {
         };
         let result = match permitted {
             Ok(()) if matches!(op, OpRef::Txn(_)) => {
-                self.txn(request.id, &txns, is_local, out).transpose()
+                self.txn(request.id, &txns, is_awaited, out).transpose()
             }
-            Ok(()) => self.dispatch(request.id, op, is_local, out)?,
+            Ok(()) => self.dispatch(request.id, op, is_awaited, out)?,
             Err(err) => Some(Err(err)),
         };
         let succeeded = !matches!(result, Some(Err(err)) if err != api::Error::Compacted);
@@ -88,24 +89,25 @@ impl Applier {
         &mut self,
         id: u64,
         op: OpRef<'_>,
-        is_local: bool,
+        is_awaited: bool,
         out: &mut Output,
     ) -> Result<Option<ApplyResult>, DecodeFailure> {
         Ok(Some(match op {
-            OpRef::Put(message) => self.put(&PutRequestRef::decode(message)?, out),
+            OpRef::Put(message) => self.put(&PutRequestRef::decode(message)?, is_awaited, out),
             OpRef::DeleteRange(message) => {
-                return Ok(self.delete_range(id, &DeleteRangeRequestRef::decode(message)?, out));
+                let delete = DeleteRangeRequestRef::decode(message)?;
+                return Ok(self.delete_range(id, &delete, is_awaited, out));
             }
             OpRef::Compaction(message) => {
                 let compaction = pb::CompactionRequest::decode(message)?;
-                return Ok(self.apply_compaction(id, &compaction, is_local));
+                return Ok(self.apply_compaction(id, &compaction, is_awaited));
             }
             OpRef::LeaseGrant(message) => {
                 self.lease_grant(&pb::LeaseGrantRequest::decode(message)?, out)
             }
             OpRef::LeaseRevoke(message) => {
                 let lease = pb::LeaseRevokeRequest::decode(message)?.id;
-                let result = self.lease_revoke(id, lease, out);
+                let result = self.lease_revoke(is_awaited.then_some(id), lease, out);
                 self.stats.leases_expired +=
                     u64::from(result.is_ok() && self.is_internal_request(id));
                 return Ok(result.transpose());
@@ -159,11 +161,11 @@ impl Applier {
         &mut self,
         id: u64,
         request: &pb::CompactionRequest,
-        is_local: bool,
+        is_awaited: bool,
     ) -> Option<ApplyResult> {
         match self.compact(request.revision) {
             Ok(()) if request.physical => {
-                if is_local {
+                if is_awaited {
                     self.commit_waiters.wait_for_compaction(id, request.revision);
                 }
                 None
@@ -277,12 +279,17 @@ impl Applier {
         Outcome::Done { revision: self.store.revision() }
     }
 
-    fn put(&mut self, request: &PutRequestRef<'_>, out: &mut Output) -> ApplyResult {
+    fn put(
+        &mut self,
+        request: &PutRequestRef<'_>,
+        is_awaited: bool,
+        out: &mut Output,
+    ) -> ApplyResult {
         let cost = quota::put_cost(request.key, request.value);
         let fits_quota = self.fits_quota(cost);
         self.stats.count(&Operations::default().put(request));
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
-        let result = kv::put(&mut txn, &mut self.lessor, request);
+        let result = kv::put(&mut txn, &mut self.lessor, request, is_awaited);
         let events = txn.finish();
         if let Some(batch) = events {
             self.emit_events(batch, out);
@@ -295,15 +302,16 @@ impl Applier {
         &mut self,
         id: u64,
         request: &DeleteRangeRequestRef<'_>,
+        is_awaited: bool,
         out: &mut Output,
     ) -> Option<ApplyResult> {
         self.stats.count(&Operations::default().delete(request));
         if self.is_large_delete(request) {
-            self.start_range_deletion(id, request, DeletionKind::DeleteRange);
+            self.start_range_deletion(is_awaited.then_some(id), request, DeletionKind::DeleteRange);
             return None;
         }
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
-        let outcome = kv::delete_range(&mut txn, &mut self.lessor, request);
+        let outcome = kv::delete_range(&mut txn, &mut self.lessor, request, is_awaited);
         if let Some(batch) = txn.finish() {
             self.emit_events(batch, out);
         }
@@ -314,7 +322,7 @@ impl Applier {
         &mut self,
         id: u64,
         txns: &[CommittedTxn<'_>],
-        is_local: bool,
+        is_awaited: bool,
         out: &mut Output,
     ) -> MaybeDeferred {
         let fits_quota = self.fits_quota(quota::committed_txn_cost(txns));
@@ -326,7 +334,7 @@ impl Applier {
         let mut check_result = txn::check(&view, &self.lessor, &plan.steps);
         if known_bug!("compacted-range-diverges")
             && check_result == Err(api::Error::Compacted)
-            && !is_local
+            && !is_awaited
         {
             check_result = Ok(());
         }
@@ -340,7 +348,7 @@ impl Applier {
             assert!(txn.finish().is_none(), "a transaction that was refused changes nothing");
             return Err(err);
         }
-        self.stats.count(&plan.operations(is_local));
+        self.stats.count(&plan.operations(is_awaited));
         if let [Step::Begin(succeeded), Step::Op(CommittedOp::DeleteRange(delete)), Step::End] =
             plan.steps[..]
             && fits_quota
@@ -348,32 +356,44 @@ impl Applier {
         {
             drop(txn);
             if self.is_large_delete(delete) {
-                self.start_range_deletion(id, delete, DeletionKind::Txn { succeeded });
+                self.start_range_deletion(
+                    is_awaited.then_some(id),
+                    delete,
+                    DeletionKind::Txn { succeeded },
+                );
                 return Ok(None);
             }
             txn = self.store.begin(&mut self.backend, self.want_prev.get());
         }
-        let mut ranges = Vec::new();
-        let deferred_ranges =
-            if is_local && self.options.defers_long_ranges { Some(&mut ranges) } else { None };
+        let mut ranges = is_awaited.then(|| Ranges {
+            size: ResponseSize::new(self.options.response_bytes_max),
+            deferred: self.options.defers_long_ranges.then(Vec::new),
+            error: None,
+        });
         let txn::ExecutedBranch { succeeded, responses } = txn::execute(
             &mut txn,
             &mut self.lessor,
             &plan.steps,
             compact_revision,
-            is_local,
-            deferred_ranges,
+            ranges.as_mut(),
         );
         let revision = txn.revision();
         if let Some(batch) = txn.finish() {
             self.emit_events(batch, out);
         }
-        if fits_quota && !ranges.is_empty() {
-            self.deferred_ranges =
-                Some(Box::new(DeferredRanges { store: self.store.reader().pin(), ranges }));
-        }
         let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, responses });
-        if fits_quota { Ok(Some(outcome)) } else { Err(self.handle_over_quota(outcome, out)) }
+        if !fits_quota {
+            return Err(self.handle_over_quota(outcome, out));
+        }
+        match ranges {
+            Some(Ranges { error: Some(error), .. }) => return Err(error),
+            Some(Ranges { size, deferred: Some(ranges), .. }) if !ranges.is_empty() => {
+                let store = self.store.reader().pin();
+                self.deferred_ranges = Some(Box::new(DeferredRanges { store, ranges, size }));
+            }
+            _ => {}
+        }
+        Ok(Some(outcome))
     }
 
     fn compact(&mut self, revision: i64) -> Result<(), api::Error> {
@@ -398,7 +418,7 @@ impl Applier {
     }
 
     /// Deletes the lease and its keys. The keys are deleted in sorted order, at one revision.
-    fn lease_revoke(&mut self, request_id: u64, id: i64, out: &mut Output) -> MaybeDeferred {
+    fn lease_revoke(&mut self, reply_to: Option<u64>, id: i64, out: &mut Output) -> MaybeDeferred {
         let is_large = self.is_large_lease(id);
         let keys =
             self.lessor.revoke(&mut self.backend, id).map_err(|_| api::Error::LeaseNotFound)?;
@@ -408,7 +428,7 @@ impl Applier {
         if is_large {
             let want_prev = self.want_prev.get();
             let tombstones = self.store.begin_set_deletion(&mut self.backend, want_prev, keys);
-            self.start_deletion(request_id, tombstones, DeletionKind::LeaseRevoke);
+            self.start_deletion(reply_to, tombstones, DeletionKind::LeaseRevoke);
             return Ok(None);
         }
         let keys: Vec<_> = keys.into_iter().map(Bytes::from).collect();

@@ -8,11 +8,13 @@ use mvcc::{RangeArgs, SortOrder, SortTarget, WriteTxn};
 
 use crate::{DeleteOutcome, PutOutcome};
 
-/// Sets a key and updates its lease.
+/// Sets a key and updates its lease. The previous key-value pair is returned only if a client awaits
+/// it.
 pub(crate) fn put(
     txn: &mut WriteTxn<'_>,
     lessor: &mut Lessor,
     args: &PutRequestRef<'_>,
+    is_awaited: bool,
 ) -> Result<PutOutcome, api::Error> {
     if args.lease != 0 && !lessor.contains(args.lease) {
         return Err(api::Error::LeaseNotFound);
@@ -30,7 +32,7 @@ pub(crate) fn put(
             lease = record.lease;
         }
     }
-    let put = txn.put(args.key, value, lease, args.prev_kv).map_err(read_error)?;
+    let put = txn.put(args.key, value, lease, args.prev_kv && is_awaited).map_err(read_error)?;
     if known_bug!("key-stays-on-old-lease") && put.prev_lease != 0 {
         lease = put.prev_lease;
     }
@@ -47,13 +49,14 @@ pub(crate) fn put(
     Ok(PutOutcome { revision: txn.revision(), prev_kv: put.prev_kv })
 }
 
-/// Deletes keys and detaches them from their leases.
+/// Deletes keys and detaches them from their leases. For `is_awaited`, see [`put`].
 pub(crate) fn delete_range(
     txn: &mut WriteTxn<'_>,
     lessor: &mut Lessor,
     args: &DeleteRangeRequestRef<'_>,
+    is_awaited: bool,
 ) -> DeleteOutcome {
-    let deleted = match txn.delete_range(args.key, args.range_end, args.prev_kv) {
+    let deleted = match txn.delete_range(args.key, args.range_end, args.prev_kv && is_awaited) {
         Ok(deleted) => deleted,
         Err(err) => panic!("deleting a range: {err}"),
     };

@@ -27,6 +27,7 @@ mod execute;
 mod kv;
 mod lease_requests;
 pub mod legacy;
+mod measure;
 mod message;
 mod permissions;
 pub mod quota;
@@ -44,6 +45,7 @@ pub use defrag_slots::{DefragNeed, DefragSlots, DefragState, SlotAnswer, SlotRep
 pub use entries::Observer;
 pub use execute::op_name;
 pub use lease_requests::{LeaseChange, LeaseRequests, LeasesDue};
+pub use measure::{MeasureError, ReadLimits, is_always_within_limits, measure};
 pub use message::{
     Alarm, Answer, Command, Compacted, DeleteOutcome, Input, LeaseTtl, OpOutcome, Outcome, Output,
     PutOutcome, RangeOutcome, Reply, SideEffect, Skipped, SnapshotView, TxnOutcome,

@@ -14,7 +14,7 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
 use crate::stats::{Operations, needs_prev};
-use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome, compatibility, kv};
+use crate::{OpOutcome, PutOutcome, RangeOutcome, ReadLimits, TxnOutcome, compatibility, kv};
 
 /// The state that compares and ranges read: an unfinished transaction, or the store at one
 /// revision.
@@ -63,8 +63,8 @@ impl View for WriteView<'_, '_> {
 /// The store at one revision.
 pub(crate) struct PinnedView<'a> {
     pub(crate) store: &'a Pinned,
-    /// Called after every few keys.
-    pub(crate) yield_now: &'a dyn Fn(),
+    /// Called after every few keys. A read that it stops fails with [`api::Error::Canceled`].
+    pub(crate) is_cancelled: &'a dyn Fn() -> bool,
 }
 
 impl View for PinnedView<'_> {
@@ -86,7 +86,8 @@ impl View for PinnedView<'_> {
             true => api::Error::Corrupt,
             false => kv::read_error(err),
         };
-        self.store.range(args, self.yield_now, sink).map_err(to_api_error)
+        let result = self.store.range_until(args, self.is_cancelled, sink).map_err(to_api_error)?;
+        result.ok_or(api::Error::Canceled)
     }
 
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error> {
@@ -104,8 +105,8 @@ impl View for PinnedView<'_> {
     }
 }
 
-/// Runs a read-only transaction at one revision, concurrently with writes. Calls `yield_now` after
-/// every few keys.
+/// Runs a read-only transaction at one revision, concurrently with writes. Calls `is_cancelled`
+/// after every few keys.
 ///
 /// # Errors
 /// If one of its ranges is rejected; [`api::Error::Corrupt`] if a compare or a range hits
@@ -113,9 +114,9 @@ impl View for PinnedView<'_> {
 pub fn evaluate_read_only(
     reader: &Reader,
     request: &pb::TxnRequest,
-    yield_now: &dyn Fn(),
+    is_cancelled: &dyn Fn() -> bool,
 ) -> Result<TxnOutcome, api::Error> {
-    let view = PinnedView { store: &reader.pin(), yield_now };
+    let view = PinnedView { store: &reader.pin(), is_cancelled };
     let succeeded = first_failed_compare(&view, &request.compare)?.is_none();
     let ops = if succeeded { &request.success } else { &request.failure };
     let ranges = || {
@@ -125,7 +126,9 @@ pub fn evaluate_read_only(
         })
     };
     ranges().try_for_each(|range| check_range(&view, &range))?;
-    let responses = ranges().map(|range| range_outcome(&view, &range).map(OpOutcome::Range));
+    let mut size = ResponseSize::new(api::frame::MESSAGE_BYTES_MAX);
+    let responses =
+        ranges().map(|range| range_outcome(&view, &range, &mut size).map(OpOutcome::Range));
     let responses = responses.collect::<Result<_, _>>()?;
     Ok(TxnOutcome { revision: view.revision(), succeeded, responses })
 }
@@ -147,15 +150,43 @@ pub fn is_short(reader: &Reader, request: &pb::TxnRequest) -> bool {
         })
 }
 
-/// Runs a range operation and collects its records.
+/// The bytes of the key-value pairs that the ranges of a transaction have returned.
+///
+/// The proposer has [measured](crate::measure) the transaction, but the store may have grown since.
+#[derive(Debug)]
+pub(crate) struct ResponseSize {
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl ResponseSize {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { bytes: 0, bytes_max }
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.bytes > self.bytes_max
+    }
+}
+
+/// Runs a range operation and collects its records. If they exceed `size`, the error is one that
+/// leaves open whether the transaction took effect.
 pub(crate) fn range_outcome<V: View>(
     view: &V,
     request: &RangeRequestRef<'_>,
+    size: &mut ResponseSize,
 ) -> Result<RangeOutcome, api::Error> {
     let revision = view.revision();
     let mut kvs = Vec::new();
-    let args = kv::range_args(request);
-    let result = view.range(&args, &mut |raw| kvs.push(raw.to_owned()))?;
+    let result = view.range(&kv::range_args(request), &mut |raw| {
+        size.bytes += raw.len();
+        if !size.is_exceeded() {
+            kvs.push(raw.to_owned());
+        }
+    })?;
+    if size.is_exceeded() {
+        return Err(api::Error::Timeout);
+    }
     Ok(RangeOutcome { revision, kvs, more: result.more, count: result.count })
 }
 
@@ -190,12 +221,12 @@ impl Plan<'_> {
     }
 
     /// The operations of the steps. Only the member that responds to the client runs the ranges.
-    pub(crate) fn operations(&self, is_local: bool) -> Operations {
+    pub(crate) fn operations(&self, is_awaited: bool) -> Operations {
         self.steps.iter().fold(Operations::default(), |mut counts, step| match step {
             Step::Op(CommittedOp::Put(put)) => counts.put(put),
             Step::Op(CommittedOp::DeleteRange(delete)) => counts.delete(delete),
             Step::Op(CommittedOp::Range(_)) => {
-                counts.ranges += u64::from(is_local);
+                counts.ranges += u64::from(is_awaited);
                 counts
             }
             _ => counts,
@@ -272,7 +303,7 @@ fn evaluate_compare<V: View>(view: &V, compare: &pb::Compare) -> Result<bool, ap
 }
 
 /// What a compare reads. The index has all but values and leases.
-fn compare_args(compare: &pb::Compare) -> RangeArgs<'_> {
+pub(crate) fn compare_args(compare: &pb::Compare) -> RangeArgs<'_> {
     let target = CompareTarget::try_from(compare.target);
     let keys_only = !matches!(target, Ok(CompareTarget::Value | CompareTarget::Lease));
     RangeArgs {
@@ -415,11 +446,51 @@ fn may_change(step: &Step<'_>, range: &RangeRequestRef<'_>) -> bool {
 }
 
 /// Whether all keys of a range, in the form of etcd's requests, are less than `other`.
-fn ends_before(key: &[u8], range_end: &[u8], other: &[u8]) -> bool {
+pub(crate) fn ends_before(key: &[u8], range_end: &[u8], other: &[u8]) -> bool {
     match range_end {
         b"" => key < other,
         b"\0" => false,
         end => end <= other,
+    }
+}
+
+/// Reads the ranges of a transaction whose client may wait for them.
+#[derive(Debug)]
+pub(crate) struct Ranges {
+    pub(crate) size: ResponseSize,
+    /// The expensive ranges, which get empty responses; `None` if all are read at once.
+    pub(crate) deferred: Option<Vec<DeferredRange>>,
+    /// Why the response is incomplete.
+    pub(crate) error: Option<api::Error>,
+}
+
+impl Ranges {
+    /// Reads or defers the range that comes between these steps.
+    fn respond(
+        &mut self,
+        view: &WriteView<'_, '_>,
+        range: &RangeRequestRef<'_>,
+        steps: (&[Step<'_>], &[Step<'_>]),
+        start_revision: i64,
+        open_branches: &[ExecutedBranch],
+    ) -> Option<RangeOutcome> {
+        if self.error.is_some() {
+            return None;
+        }
+        if let Some(deferred) = &mut self.deferred
+            && open_branches.len() < TXN_DEPTH_MAX
+            && (self.size.bytes > ReadLimits::SHORT.response_bytes
+                || !view.txn.is_short(&kv::range_args(range)))
+        {
+            let path = open_branches.iter().map(|branch| branch.responses.len()).collect();
+            if let Some(range) =
+                DeferredRange::new(range, steps, start_revision, view.revision(), path)
+            {
+                deferred.push(range);
+                return None;
+            }
+        }
+        range_outcome(view, range, &mut self.size).map_err(|error| self.error = Some(error)).ok()
     }
 }
 
@@ -436,14 +507,13 @@ pub(crate) struct ExecutedBranch {
 /// processed recursively. No client misses them: this member rejects deeper transactions from its
 /// own clients, and other members respond to theirs.
 ///
-/// With `deferred_ranges`, expensive ranges are added to it and get empty responses.
+/// Without `ranges`, no client waits, and the responses have no key-value pairs.
 pub(crate) fn execute(
     txn: &mut WriteTxn<'_>,
     lessor: &mut Lessor,
     steps: &[Step<'_>],
     compact_revision: i64,
-    is_local: bool,
-    mut deferred_ranges: Option<&mut Vec<DeferredRange>>,
+    mut ranges: Option<&mut Ranges>,
 ) -> ExecutedBranch {
     let start_revision = txn.revision();
     let mut txn_stack: Vec<ExecutedBranch> = Vec::new();
@@ -465,25 +535,28 @@ pub(crate) fn execute(
                 }
                 OpOutcome::Txn { succeeded: branch.succeeded, responses: branch.responses }
             }
-            Step::Op(op) => {
-                let mut reads_now = is_local;
-                if let (CommittedOp::Range(range), Some(deferred_ranges)) =
-                    (op, &mut deferred_ranges)
-                    && txn_stack.len() < TXN_DEPTH_MAX
-                    && !txn.is_short(&kv::range_args(range))
-                {
-                    let path = txn_stack.iter().map(|branch| branch.responses.len()).collect();
-                    let deferred_range = DeferredRange::new(
-                        range,
-                        steps.split_at(position),
-                        start_revision,
-                        txn.revision(),
-                        path,
-                    );
-                    reads_now = deferred_range.is_none();
-                    deferred_ranges.extend(deferred_range);
-                }
-                execute_op(txn, lessor, op, compact_revision, reads_now)
+            Step::Op(CommittedOp::Range(range)) => {
+                let view = WriteView { txn, compact_revision };
+                let outcome = ranges.as_mut().and_then(|ranges| {
+                    let steps = steps.split_at(position);
+                    ranges.respond(&view, range, steps, start_revision, &txn_stack)
+                });
+                let empty = || RangeOutcome { revision: txn.revision(), ..RangeOutcome::default() };
+                OpOutcome::Range(outcome.unwrap_or_else(empty))
+            }
+            // A put fails if it should keep the value or lease of a key that this transaction has
+            // deleted. Members reject such a transaction before proposing it; if the Raft log
+            // contains one, the put does nothing.
+            Step::Op(CommittedOp::Put(put)) => OpOutcome::Put(
+                kv::put(txn, lessor, put, ranges.is_some())
+                    .unwrap_or_else(|_| PutOutcome { revision: txn.revision(), prev_kv: None }),
+            ),
+            Step::Op(CommittedOp::DeleteRange(delete)) => {
+                OpOutcome::DeleteRange(kv::delete_range(txn, lessor, delete, ranges.is_some()))
+            }
+            // etcd ignores an operation without a request.
+            Step::Op(CommittedOp::Empty | CommittedOp::Txn(_)) => {
+                OpOutcome::Range(RangeOutcome::default())
             }
         };
         if let Some(branch) = txn_stack.last_mut() {
@@ -493,43 +566,11 @@ pub(crate) fn execute(
     outermost
 }
 
-fn execute_op(
-    txn: &mut WriteTxn<'_>,
-    lessor: &mut Lessor,
-    op: &CommittedOp<'_>,
-    compact_revision: i64,
-    reads_now: bool,
-) -> OpOutcome {
-    match op {
-        CommittedOp::Range(range) if reads_now => {
-            let view = WriteView { txn, compact_revision };
-            OpOutcome::Range(range_outcome(&view, range).expect("the range was checked"))
-        }
-        // Only the member that responds to the client needs the records, and it may read them
-        // later.
-        CommittedOp::Range(_) => {
-            OpOutcome::Range(RangeOutcome { revision: txn.revision(), ..RangeOutcome::default() })
-        }
-        // A put fails if it should keep the value or lease of a key that this transaction has
-        // deleted. Members reject such a transaction before proposing it; if the Raft log contains
-        // one, the put does nothing.
-        CommittedOp::Put(put) => OpOutcome::Put(
-            kv::put(txn, lessor, put)
-                .unwrap_or_else(|_| PutOutcome { revision: txn.revision(), prev_kv: None }),
-        ),
-        CommittedOp::DeleteRange(delete) => {
-            OpOutcome::DeleteRange(kv::delete_range(txn, lessor, delete))
-        }
-        // etcd ignores an operation without a request.
-        CommittedOp::Empty | CommittedOp::Txn(_) => OpOutcome::Range(RangeOutcome::default()),
-    }
-}
-
 /// Reproduces etcd's bug 18799: the changes before the operation that fails are kept.
 pub(crate) fn execute_first(txn: &mut WriteTxn<'_>, lessor: &mut Lessor, steps: &[Step<'_>]) {
     if let Some(Step::Op(CommittedOp::Put(put))) = steps.get(1) {
         // The error is ignored: if the put itself is the operation that fails, nothing is kept.
-        let _ = kv::put(txn, lessor, put);
+        let _ = kv::put(txn, lessor, put, false);
     }
 }
 

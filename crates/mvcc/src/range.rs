@@ -70,8 +70,17 @@ impl RangeArgs<'_> {
         if at_rev < compact_rev { Err(Error::Compacted) } else { Ok(at_rev) }
     }
 
-    pub(crate) fn limit(&self) -> usize {
+    /// The most key-value pairs that the range returns.
+    #[must_use]
+    pub fn limit(&self) -> usize {
         if self.limit > 0 { usize::try_from(self.limit).unwrap_or(usize::MAX) } else { usize::MAX }
+    }
+
+    /// The most keys that the range visits. The index counts the others without a visit.
+    #[must_use]
+    pub fn visited_keys_max(&self) -> usize {
+        let stops_at_limit = self.sort_target == SortTarget::Key && !self.is_filtered();
+        if stops_at_limit { self.limit() } else { usize::MAX }
     }
 
     fn is_filtered(&self) -> bool {

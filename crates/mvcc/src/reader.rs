@@ -80,11 +80,7 @@ impl Reader {
         is_cancelled: impl Fn() -> bool,
         mut sink: impl FnMut(Record<'_>),
     ) -> Result<Option<RangeResult>, Error> {
-        self.read(|view| {
-            let view = View { is_cancelled: Some(&is_cancelled), ..view };
-            let result = view.range(args, &mut sink)?;
-            Ok(if view.is_cancelled() { None } else { Some(result) })
-        })
+        self.read(|view| view.range_until(args, &is_cancelled, &mut sink))
     }
 
     /// Reads one chunk of a range stream: the next `args.limit` records in key order. `args.key` is
@@ -254,26 +250,20 @@ impl Pinned {
         self.compact_revision
     }
 
-    /// Like [`Reader::range`] at that moment. Calls `yield_now` after every few keys, while it
-    /// holds no lock.
+    /// Like [`Reader::range_until`] at that moment.
     ///
     /// # Errors
     /// As [`Reader::range`].
-    pub fn range(
+    pub fn range_until(
         &self,
         args: &RangeArgs<'_>,
-        yield_now: &dyn Fn(),
+        is_cancelled: &dyn Fn() -> bool,
         mut sink: impl FnMut(Record<'_>),
-    ) -> Result<RangeResult, Error> {
-        let is_cancelled = || {
-            yield_now();
-            false
-        };
+    ) -> Result<Option<RangeResult>, Error> {
         let current_rev = self.revision;
         let compact_rev = self.compact_revision;
         self.reader.read(|view| {
-            View { current_rev, compact_rev, is_cancelled: Some(&is_cancelled), ..view }
-                .range(args, &mut sink)
+            View { current_rev, compact_rev, ..view }.range_until(args, is_cancelled, &mut sink)
         })
     }
 }

@@ -92,6 +92,17 @@ impl View<'_> {
         Ok(result)
     }
 
+    /// Like [`View::range`], but returns `None` if `is_cancelled` has stopped the read.
+    pub(crate) fn range_until(
+        self,
+        args: &RangeArgs<'_>,
+        is_cancelled: &dyn Fn() -> bool,
+        sink: &mut dyn FnMut(Record<'_>),
+    ) -> Result<Option<RangeResult>, Error> {
+        let result = View { is_cancelled: Some(is_cancelled), ..self }.range(args, sink)?;
+        Ok(if is_cancelled() { None } else { Some(result) })
+    }
+
     /// Reads the next records of a range while `fits` accepts their sizes, without counting the
     /// keys after them.
     pub(crate) fn range_chunk(

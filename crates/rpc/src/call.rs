@@ -45,9 +45,20 @@ pub(crate) struct CallInfo {
     pub(crate) is_congested: bool,
     /// Whether a put with `ignore_value` may get a [`mvcc::quota::PinnedValue`].
     pub(crate) allow_pinning: bool,
+    pub(crate) measurement: Measurement,
     /// The credentials with which the RPC is made.
     pub(crate) credentials: CredentialsId,
     pub(crate) flow: Flow,
+}
+
+/// How far a write that reads much has come with [its limits](crate::service::read_limits).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Measurement {
+    NotBegun,
+    /// The member has caught up, and a worker thread measures the write.
+    Due,
+    /// The write is within the limits, and the memory for its response is reserved.
+    Done,
 }
 
 impl CallInfo {
@@ -68,6 +79,7 @@ impl CallInfo {
             requires_leader: head.requires_leader,
             is_congested: false,
             allow_pinning: true,
+            measurement: Measurement::NotBegun,
             credentials,
             flow,
         }

@@ -10,6 +10,8 @@ use api::wire::{Encode, append_varint};
 use bytes::Bytes;
 use mvcc::Record;
 
+use crate::member::range_memory::RangeReservation;
+
 /// The capacity in bytes that a buffer may keep between messages.
 const RETAINED_CAPACITY_MAX: usize = 64 << 10;
 
@@ -36,8 +38,10 @@ pub(crate) struct Frame {
     /// The revision, if this is the response to a put. The access log need not decode the header
     /// for it.
     pub(crate) put_revision: Option<i64>,
-    /// The outcome of a transaction that a worker thread has run. The reactor writes its response.
+    /// The outcome of a transaction that a worker thread has run. It is kept for the logs.
     pub(crate) txn: Option<Box<apply::TxnOutcome>>,
+    /// The memory that a worker thread has reserved for a response that comes later.
+    pub(crate) reservation: Option<RangeReservation>,
 }
 
 /// The result of a range.

@@ -23,6 +23,7 @@ pub(crate) mod maintenance;
 pub(crate) mod outcome;
 pub(crate) mod quota;
 pub(crate) mod range_stream;
+pub(crate) mod read_limits;
 pub(crate) mod reflection;
 mod spawn;
 mod standby;
@@ -36,8 +37,9 @@ use api::error::transport;
 use api::frame::TooLarge;
 use api::service::Rpc;
 use api::{Code, Error, Status};
+use bytes::Bytes;
 
-use crate::call::CallInfo;
+use crate::call::{CallInfo, Measurement};
 use crate::reactor_state::{PendingRead, ReactorState, ReadOp};
 pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 pub(crate) use submit::on_prepared;
@@ -158,6 +160,28 @@ pub(crate) fn read_ready(
             watch::handle_request(reactor, &call, stream, request(range))
         }
     }
+}
+
+/// Computes a response of at least `bytes` again, once its connection and the memory budget have
+/// capacity. Only this second attempt is recorded.
+#[cold]
+pub(crate) fn defer_large_response(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: Bytes,
+    bytes: usize,
+) -> Result<Next> {
+    let mut next = match call.rpc {
+        Rpc::KvRange => kv::serve_on_worker(reactor, call, request),
+        Rpc::KvTxn if call.measurement == Measurement::NotBegun => {
+            txn::serve_on_worker(reactor, call, decode(&request)?)
+        }
+        _ => handle(reactor, call, &request)?,
+    };
+    if let Next::Job(_, job) = &mut next {
+        job.min_response_bytes = Some(bytes);
+    }
+    Ok(next)
 }
 
 /// The status for a method that is in the tables of `api` but has no handler.

@@ -51,9 +51,11 @@ pub(crate) enum TaskMessage {
     HttpRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
-    /// A range has turned out too large for its [speculative read](Job::start_speculative), or for
+    /// A response has turned out too large for its [speculative read](Job::start_speculative), or for
     /// the free memory. It has at least `bytes`.
-    LargeRange { call: CallInfo, request: Bytes, bytes: usize },
+    LargeResponse { call: CallInfo, request: Bytes, bytes: usize },
+    /// Another thread has read the long ranges of an applied transaction.
+    Finished(Box<apply::Reply>),
     /// Another thread has hashed or compared a password.
     Password(Box<PasswordResult>),
     /// Another thread has read more of a snapshot.
@@ -76,7 +78,7 @@ pub(crate) enum TaskMessage {
 #[derive(Debug)]
 pub(crate) struct WorkerResult {
     pub(crate) call: CallInfo,
-    /// The request if it is a Range or a Txn, for the log; empty for other calls.
+    /// The request if it is a Range, a DeleteRange or a Txn; empty for other calls.
     pub(crate) request: Bytes,
     pub(crate) store_time: Duration,
     /// The frame holds the response.

@@ -16,7 +16,6 @@ mod loom_tests;
 pub(crate) mod peers;
 pub(crate) mod publisher;
 pub(crate) mod reclaim;
-pub(crate) mod scans;
 pub(crate) mod scrub;
 #[cfg(test)]
 mod test_state;
@@ -55,7 +54,6 @@ pub(crate) struct Threads {
     pub(crate) to_apply: SyncSender<::apply::Input>,
     pub(crate) apply: JoinHandle<::apply::Applier>,
     pub(crate) commit: JoinHandle<ClosedDatabase>,
-    pub(crate) scans: JoinHandle<()>,
     pub(crate) watch: JoinHandle<()>,
     pub(crate) scrub: ScrubHandle,
     pub(crate) transport: Arc<Transport>,
@@ -104,7 +102,7 @@ impl Threads {
         drop(self.to_apply);
         let applier = self.apply.join();
         let database = self.commit.join();
-        [self.scans, self.watch].into_iter().for_each(join);
+        join(self.watch);
         drop(self.transport);
         if let Some(exporter) = self.reporters.exporter {
             exporter.stop();

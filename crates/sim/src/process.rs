@@ -286,7 +286,7 @@ impl Process {
             Stage::Scans => {
                 let Some(unfinished) = self.deferred_scans.pop_front() else { return Ok(()) };
                 observer.deferred_scans += 1;
-                out.push(Output::Reply(unfinished.finish(&|| {})));
+                out.push(Output::Reply(unfinished.finish(&|| false)));
                 Ok(())
             }
             Stage::Watch => {

@@ -90,8 +90,7 @@ impl Member {
         };
         let permit = ConnectionPermit::default();
         inbox.push(ReactorMessage::Socket(Socket::Unix(socket), permit, Port::Client));
-        let reactor =
-            Reactor::new(link, RequestIds::new(machine.id, 0, Duration::ZERO), Arc::clone(&inbox));
+        let reactor = Reactor::new(link, RequestIds::new(machine.id, 0), Arc::clone(&inbox));
         Self { client_io: Box::pin(reactor.serve()), inbox, requests, machine }
     }
 
@@ -139,7 +138,7 @@ impl Machine {
         committer.add_checksums(&mut backend, |_| ()).expect(MEM_DISK_IS_INFALLIBLE);
         let mut cluster = Cluster::from_members(cluster_id, []);
         cluster.set_ids(id, cluster_id);
-        let first_request_id = RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id();
+        let first_request_id = RequestIds::new(0, SERVER_REACTOR).next_id();
         let settings = apply::Settings { prefix_quotas, ..Default::default() };
         let options =
             apply::Options { member_id: id, settings, first_request_id, ..Default::default() };

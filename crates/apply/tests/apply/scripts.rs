@@ -108,7 +108,7 @@ impl State {
     fn get(&self, tokens: &[&str]) -> String {
         let txn = kv::txn([pb::request_op::Request::RequestRange(txn_text::range(tokens))]);
         let reader: Reader = self.member.applier.reader();
-        match apply::evaluate_read_only(&reader, &txn, &|| {}) {
+        match apply::evaluate_read_only(&reader, &txn, &|| false) {
             Ok(outcome) => op_text(&outcome.responses[0]) + "\n",
             Err(err) => format!("error: {err}\n"),
         }

@@ -116,6 +116,17 @@ impl Boot {
             }
         }
     }
+
+    /// The last entry of the log that the member starts with.
+    #[must_use]
+    pub fn last_entry(&self) -> EntryId {
+        match self {
+            Self::New(_) | Self::Join => EntryId::default(),
+            Self::Restart { before_first, entries, .. } => {
+                entries.last().map_or(*before_first, Entry::id)
+            }
+        }
+    }
 }
 
 /// Why a replica could not be created.

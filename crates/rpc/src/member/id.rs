@@ -1,6 +1,6 @@
 //! Request IDs, read IDs and command tokens. Each names the reactor that waits for it.
 
-use std::time::Duration;
+use std::hash::{BuildHasher as _, RandomState};
 
 /// The reactor number of the server's own proposals; no reactor has it.
 pub const SERVER_REACTOR: u8 = 63;
@@ -12,15 +12,12 @@ const MEMBER_SHIFT: u32 = 48;
 const REACTOR_SHIFT: u32 = 42;
 const REACTOR_MASK: u64 = 0x3f;
 const COUNTER_BITS: u32 = 42;
-/// The position of the start time within the counter.
-const TIMESTAMP_SHIFT: u32 = 8;
 
 /// Generates request IDs that are unique across members, reactors and restarts.
 ///
-/// The bits from the top: 16 of the member ID, 6 of the reactor, 34 of the start time in
-/// milliseconds since the Unix epoch, and 8 of a counter. The lower 42 bits simply count up from
-/// the start, so IDs stay unique as long as fewer than 256 per millisecond are taken on average.
-/// The time repeats after 198 days, long after any request has ended.
+/// The bits from the top: 16 of the member ID, 6 of the reactor, and 42 of a counter. The counter
+/// starts at a random number, so that a request does not get the reply to an earlier process's.
+// DIFF(etcd): etcd starts at the time, and so repeats IDs after its clock was set back.
 #[derive(Clone, Debug)]
 pub struct RequestIds {
     prefix: u64,
@@ -28,18 +25,17 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// Creates the IDs of `reactor` (0 to 63) of a member. `unix_time` is the time since the Unix
-    /// epoch.
+    /// Creates the IDs of `reactor` (0 to 63) of a member.
     ///
     /// # Panics
     /// If `reactor` does not fit into six bits.
     #[must_use]
-    pub fn new(member_id: u64, reactor: u8, unix_time: Duration) -> Self {
+    pub fn new(member_id: u64, reactor: u8) -> Self {
         assert!(reactor <= SERVER_REACTOR, "a reactor number has six bits");
-        let millis = u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX);
         Self {
             prefix: (member_id << MEMBER_SHIFT) | (u64::from(reactor) << REACTOR_SHIFT),
-            counter: (millis << TIMESTAMP_SHIFT) & counter_mask(),
+            // Apply counts up from its first ID without wrapping, so the upper half stays free.
+            counter: RandomState::new().hash_one(()) & (counter_mask() >> 1),
         }
     }
 
@@ -106,16 +102,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_names_member_reactor_and_time() {
-        let mut ids = RequestIds::new(0xabc_1234, 5, Duration::from_millis(0x12_3456_789a));
-        assert_eq!(ids.next_id(), 0x1234_1634_5678_9a01, "34 bits of milliseconds");
-        assert_eq!(ids.next_id(), 0x1234_1634_5678_9a02);
-        assert_eq!((ids.reactor(), reactor_of(0x1234_1634_5678_9a01)), (5, 5));
+    fn an_id_names_member_and_reactor() {
+        let mut ids = RequestIds { counter: 0x34_5678_9a00, ..RequestIds::new(0xabc_1234, 5) };
+        assert_eq!(ids.next_id(), 0x1234_1434_5678_9a01);
+        assert_eq!(ids.next_id(), 0x1234_1434_5678_9a02);
+        assert_eq!((ids.reactor(), reactor_of(0x1234_1434_5678_9a01)), (5, 5));
+    }
+
+    #[test]
+    fn each_start_has_other_ids() {
+        let first_ids = [(); 3].map(|()| RequestIds::new(1, 0).next_id());
+        assert!(first_ids[0] != first_ids[1] && first_ids[1] != first_ids[2]);
     }
 
     #[test]
     fn the_counter_does_not_run_into_the_reactor() {
-        let mut ids = RequestIds::new(1, SERVER_REACTOR, Duration::from_millis((1 << 34) - 1));
+        let mut ids =
+            RequestIds { counter: counter_mask() - 100, ..RequestIds::new(1, SERVER_REACTOR) };
         let last: Vec<u64> = (0..300).map(|_| ids.next_id()).collect();
         assert!(last.iter().all(|id| reactor_of(*id) == SERVER_REACTOR && id >> 48 == 1));
         let mut unique = last.clone();
@@ -132,7 +135,7 @@ mod tests {
 
     #[test]
     fn no_id_is_zero() {
-        let mut ids = RequestIds::new(0, 0, Duration::from_millis((1 << 34) - 1));
+        let mut ids = RequestIds { counter: counter_mask() - 100, ..RequestIds::new(0, 0) };
         assert!((0..300).all(|_| ids.next_id() != 0));
     }
 }

@@ -12,6 +12,8 @@ use super::sync::Mutex;
 pub enum ReactorMessage {
     /// Outcomes of proposals whose IDs name this reactor.
     Replies(Vec<apply::Reply>),
+    /// The outcome of a transaction whose long ranges are still to be read.
+    Unfinished(Box<apply::UnfinishedReply>),
     /// Proposals that were not appended to the Raft log, and why.
     Refused(Vec<u64>, api::Error),
     /// Proposals that a former leader has lost. They have had no effect, and may be proposed again.

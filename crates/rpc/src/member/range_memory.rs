@@ -88,6 +88,12 @@ impl RangeMemory {
         Self { main_budget, bytes, spare_budget, stream_budget, warning_throttle }
     }
 
+    /// The bytes that all large responses share.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Checks that a response of this size can ever fit.
     pub(crate) fn check(&self, bytes: usize) -> Result<(), Status> {
         let max_bytes = self.bytes.saturating_mul(2);

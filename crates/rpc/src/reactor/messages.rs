@@ -7,7 +7,7 @@ use apply::SideEffect;
 use super::EventLoop;
 use super::call_owner::{CallEvent, CallOwner as _};
 use super::connection::Connection;
-use crate::call::CallKey;
+use crate::call::{CallKey, Measurement};
 use crate::message::Frame;
 use crate::observe::{ProposalFailure, Reply, RetainedMessage};
 use crate::reactor_state::{PendingCommand, PendingProposal, ReadBatch, ReadOp};
@@ -22,6 +22,7 @@ impl EventLoop {
     pub(super) fn on_message(&mut self, message: ReactorMessage) {
         match message {
             ReactorMessage::Replies(replies) => self.on_replies(replies),
+            ReactorMessage::Unfinished(reply) => self.on_unfinished(*reply),
             ReactorMessage::Refused(ids, error) => self.on_rejected(&ids, error),
             ReactorMessage::Lost(ids) => self.on_lost(&ids),
             ReactorMessage::InDoubt(ids) => self.on_in_doubt(&ids),
@@ -105,6 +106,18 @@ impl EventLoop {
         }
         self.reactor.link.metrics.server_proposals_pending.sub(completed_count);
         self.reactor.pending.proposals.reset_orphan_flag();
+    }
+
+    /// Has a worker thread read the long ranges of an applied transaction, for as long as its client
+    /// waits. The client is charged for the time.
+    #[cold]
+    fn on_unfinished(&mut self, reply: apply::UnfinishedReply) {
+        let call = self.reactor.pending.proposals.call_of(reply.id());
+        let Some(call) = call.filter(|call| self.is_open(*call)) else {
+            return self.on_replies(vec![reply.abandon()]);
+        };
+        let next = service::outcome::finish_on_worker(&self.reactor, reply);
+        self.complete(call, Ok(next), None);
     }
 
     #[cold]
@@ -314,10 +327,14 @@ impl EventLoop {
         match message {
             TaskMessage::HttpRead(sender) => self.reactor.pending.reads.add_http_read(sender),
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
-            TaskMessage::LargeRange { call, request, bytes } => {
-                let next = service::kv::defer_range(&self.reactor, &call, request, bytes);
-                self.complete(call.key, Ok(next), None);
+            TaskMessage::LargeResponse { call, request, bytes } => {
+                if self.is_open(call.key) {
+                    let next =
+                        service::defer_large_response(&mut self.reactor, &call, request, bytes);
+                    self.complete(call.key, next, None);
+                }
             }
+            TaskMessage::Finished(reply) => self.on_replies(vec![*reply]),
             TaskMessage::Password(password) => {
                 let call = password.call.key;
                 let result = service::auth::on_password(&mut self.reactor, *password);
@@ -352,6 +369,13 @@ impl EventLoop {
     fn on_worker_result(&mut self, worker_result: WorkerResult) {
         let call = worker_result.call;
         let result = match call.rpc {
+            _ if call.measurement == Measurement::Due => {
+                // A write is not proposed after its call has ended.
+                if !self.is_open(call.key) {
+                    return;
+                }
+                service::read_limits::on_measured(&mut self.reactor, worker_result)
+            }
             Rpc::KvRange => service::kv::on_worker_result(&mut self.reactor, worker_result),
             Rpc::KvTxn => service::txn::on_worker_result(&mut self.reactor, worker_result),
             _ => worker_result.result.map(|frame| self.respond_with(frame)),

@@ -15,8 +15,8 @@ use platform::Yielder;
 use tokio::time::Instant;
 
 use super::{
-    Next, Result, decode_for_voter, quota, reject_learner, spawn, store_error, submit,
-    unary_too_large,
+    Next, Result, decode_for_voter, defer_large_response, quota, read_limits, reject_learner,
+    spawn, store_error, submit, unary_too_large,
 };
 use crate::call::CallInfo;
 use crate::message::{Frame, RangeCounts};
@@ -75,7 +75,7 @@ fn serve(
     {
         // The frame may refer to database pages.
         reactor.frame.clear();
-        return Ok(defer_range(reactor, call, Bytes::copy_from_slice(request), bytes));
+        return defer_large_response(reactor, call, Bytes::copy_from_slice(request), bytes);
     }
     let result = match reactor.users.check_unchanged(call.credentials) {
         Ok(()) => result,
@@ -89,29 +89,13 @@ fn serve(
 }
 
 /// Reads the whole of a long range on another thread. This stops if the RPC ends.
-fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> Next {
+pub(super) fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> Next {
     let reader = reactor.link.reader.clone();
     let header = reactor.header(0);
     spawn::blocking(reactor, call, request.clone(), move |frame, budget| {
         let range = RangeRequestRef::decode(&request).map_err(unmarshal_error)?;
         read(&reader, frame, &range_args(&range)?, header, Some((budget, &Yielder::default())))
     })
-}
-
-/// Retries a range of at least `bytes` once its connection and the memory budget have capacity.
-/// Only the retry is recorded.
-#[cold]
-pub(crate) fn defer_range(
-    reactor: &ReactorState,
-    call: &CallInfo,
-    request: Bytes,
-    bytes: usize,
-) -> Next {
-    let mut next = serve_on_worker(reactor, call, request);
-    if let Next::Job(_, job) = &mut next {
-        job.min_response_bytes = Some(bytes);
-    }
-    next
 }
 
 /// Responds to a range that another thread has read.
@@ -203,6 +187,14 @@ pub(crate) fn delete_range(
     reject_learner(reactor)?;
     if delete.key.is_empty() {
         return Err(Error::EmptyKey.into());
+    }
+    if delete.prev_kv && !delete.range_end.is_empty() {
+        let op = pb::request_op::Request::RequestDeleteRange(super::decode(request)?);
+        let success = vec![pb::RequestOp { request: Some(op) }];
+        let txn = pb::TxnRequest { success, ..pb::TxnRequest::default() };
+        if let Some(next) = read_limits::admit(reactor, call, request, &txn)? {
+            return Ok(next);
+        }
     }
     reactor.observer.start_request(call, || operation::delete_range(delete.key, delete.range_end));
     let attachment = if delete.range_end.is_empty() {

@@ -2,11 +2,15 @@
 
 use api::etcdserverpb as pb;
 use api::service::Rpc;
-use apply::{Outcome, delete_response, put_response, txn_response};
+use apply::{Outcome, UnfinishedReply, delete_response, put_response, txn_response};
 use auth::Answer;
+use platform::Yielder;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 use super::{Next, Result, unary_too_large, write_response};
 use crate::reactor_state::{PendingProposal, ReactorState};
+use crate::task::{CancelFlag, TaskMessage};
 
 /// Writes the response to a proposal that was applied.
 pub(crate) fn respond(
@@ -55,7 +59,29 @@ pub(crate) fn respond(
         }
         Outcome::Done { .. } => return super::cluster::on_changed(reactor, proposal),
     }
+    if let Some(reservation) = reactor.pending.proposals.take_memory(proposal.call.key) {
+        reactor.frame.wrap_kv_chunks(|bytes| reservation.distribute_over(bytes));
+    }
     Ok(Next::Respond)
+}
+
+/// Reads the ranges of a reply on a worker thread, and then hands it back to the reactor. The job
+/// waits for nothing, since the reply blocks compactions, and its memory is already reserved.
+pub(crate) fn finish_on_worker(reactor: &ReactorState, unfinished: UnfinishedReply) -> Next {
+    let (flag, cancellation) = CancelFlag::new();
+    let to_reactor = reactor.tasks.to_reactor.clone();
+    spawn_blocking(move || {
+        let started_at = Instant::now();
+        let yielder = Yielder::default();
+        let mut reply = unfinished.finish(&|| {
+            yielder.yield_if_due();
+            cancellation.is_set()
+        });
+        reply.took = started_at.elapsed();
+        // The reactor may be gone.
+        let _ = to_reactor.send(TaskMessage::Finished(Box::new(reply)));
+    });
+    Next::Worker(flag)
 }
 
 fn respond_to_auth(

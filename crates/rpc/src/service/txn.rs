@@ -15,16 +15,20 @@ use apply::{OpOutcome, TxnOutcome, compatibility, txn_response};
 use bytes::Bytes;
 use cluster::releases::Condition;
 use pb::request_op::Request;
-use platform::Yielder;
 use prost::Message as _;
 use replica::admission::KeyScope;
 use tokio::time::Instant;
 
+use super::read_limits::{self, read_status};
 use super::{Next, Result, kv, quota, reject_learner, submit, unary_too_large};
-use crate::call::CallInfo;
+use crate::call::{CallInfo, Measurement};
+use crate::message::Frame;
 use crate::observe::{ReadOutcome, operation};
 use crate::reactor_state::{Attachment, ReactorState, ReadOp};
-use crate::task::{Job, WorkerResult};
+use crate::task::WorkerResult;
+
+/// A whole tree may have the square of `--max-txn-ops` operations, and at least that of its default.
+const TREE_WIDTH_MIN: usize = 128;
 
 /// `Txn`: a read-only transaction is not proposed to consensus.
 pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -36,6 +40,13 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     })?;
     reject_learner(reactor)?;
     let validation = check(&txn, max_ops);
+    let is_read_only = apply::is_read_only(&txn);
+    if validation.is_ok()
+        && !is_read_only
+        && let Some(next) = read_limits::admit(reactor, call, request, &txn)?
+    {
+        return Ok(next);
+    }
     let Continue(reservation) = quota::admit_txn(reactor, call, request, &txn, &validation)? else {
         return Ok(Next::Wait);
     };
@@ -44,9 +55,12 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     }
     validation?;
     reactor.observer.start_request(call, || operation::txn(&txn));
-    if !apply::is_read_only(&txn) {
+    if !is_read_only {
         let key_scope = if has_range(&txn) {
-            let is_short = || apply::is_short(&reactor.link.reader, &txn);
+            let is_short = || {
+                call.measurement == Measurement::NotBegun
+                    && apply::is_short(&reactor.link.reader, &txn)
+            };
             reactor.pending.proposals.range_scope(call, is_short)
         } else {
             KeyScope::Keys
@@ -104,39 +118,48 @@ pub(crate) fn serve_read_only(
     request: &pb::TxnRequest,
 ) -> Result<Next> {
     reactor.users.check_txn(call.credentials, request)?;
-    if reactor.is_inline || !apply::is_short(&reactor.link.reader, request) {
-        return Ok(serve_on_worker(reactor, call, request));
+    if reactor.is_inline
+        || !apply::is_short(&reactor.link.reader, request)
+        || !read_limits::is_small(reactor, request)
+    {
+        return Ok(serve_on_worker(reactor, call, request.clone()));
     }
     let started_at = Instant::now();
-    let outcome = apply::evaluate_read_only(&reactor.link.reader, request, &|| {});
-    let result = outcome
-        .map_err(read_status)
-        .and_then(|txn_outcome| respond(reactor, call, request, txn_outcome));
+    let header = reactor.header(0);
+    let result = evaluate(&reactor.link.reader, request, &|| false, header, &mut reactor.frame)
+        .and_then(|outcome| confirm(reactor, call, request, outcome));
     let store_time = started_at.elapsed();
     reactor.frame.store_time = store_time;
     finish_read_only(reactor, call, request, ReadOutcome::Inline(store_time), result)
 }
 
-/// The status for an error of [`apply::evaluate_read_only`].
-fn read_status(error: Error) -> api::Status {
-    if error == Error::Corrupt { super::corruption_status() } else { error.into() }
+/// Runs a read-only transaction, and writes its response into `frame`.
+fn evaluate(
+    reader: &mvcc::Reader,
+    request: &pb::TxnRequest,
+    is_cancelled: &dyn Fn() -> bool,
+    header: pb::ResponseHeader,
+    frame: &mut Frame,
+) -> Result<TxnOutcome> {
+    let outcome = apply::evaluate_read_only(reader, request, is_cancelled).map_err(read_status)?;
+    let header = pb::ResponseHeader { revision: outcome.revision, ..header };
+    frame.set(&txn_response(&outcome, header)).map_err(unary_too_large)?;
+    Ok(outcome)
 }
 
-/// Runs a large read-only transaction on a worker thread. Its result does not count against the
-/// range memory budget.
+/// Runs a large read-only transaction on a worker thread. This stops if the RPC ends.
 #[cold]
-fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: &pb::TxnRequest) -> Next {
-    let reader = reactor.link.reader.clone();
-    let txn = request.clone();
-    let to_reactor = reactor.tasks.to_reactor.clone();
-    let (flag, job) =
-        Job::new(to_reactor, *call, request.encode_to_vec().into(), None, move |frame, _| {
-            let yielder = Yielder::default();
-            let outcome = apply::evaluate_read_only(&reader, &txn, &|| yielder.yield_if_due());
-            frame.txn = Some(Box::new(outcome.map_err(read_status)?));
-            Ok(())
-        });
-    Next::Job(flag, job)
+pub(super) fn serve_on_worker(
+    reactor: &ReactorState,
+    call: &CallInfo,
+    txn: pb::TxnRequest,
+) -> Next {
+    let header = reactor.header(0);
+    let request = txn.encode_to_vec().into();
+    read_limits::on_worker(reactor, call, request, txn, move |reader, txn, is_cancelled, frame| {
+        frame.txn = Some(Box::new(evaluate(reader, txn, is_cancelled, header, frame)?));
+        Ok(())
+    })
 }
 
 /// Responds to a transaction that another thread has run.
@@ -147,10 +170,12 @@ pub(crate) fn on_worker_result(
     let WorkerResult { call, request, store_time, result } = worker_result;
     let request = pb::TxnRequest::decode(request).expect("this reactor has encoded it");
     let read_outcome = ReadOutcome::OnWorker { store_time, is_success: result.is_ok() };
-    let result = result.and_then(|frame| {
+    let result = result.and_then(|mut frame| {
         // The user's permissions may have changed in the meantime.
         reactor.users.check_txn(call.credentials, &request)?;
-        respond(reactor, &call, &request, *frame.txn.expect("the job has set it"))
+        let outcome = frame.txn.take().expect("the job has set it");
+        reactor.frame = frame;
+        confirm(reactor, &call, &request, *outcome)
     });
     finish_read_only(reactor, &call, &request, read_outcome, result)
 }
@@ -180,8 +205,8 @@ fn finish_read_only(
     }
 }
 
-/// Writes the response to a read-only transaction into the reactor's frame.
-fn respond(
+/// Checks that the response in the reactor's frame may be sent, and counts its reads.
+fn confirm(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &pb::TxnRequest,
@@ -191,8 +216,6 @@ fn respond(
     let reads = store_reads(request, outcome.succeeded, &outcome.responses);
     reactor.link.metrics.mvcc_range_total.inc_by(reads);
     reactor.link.metrics.mvcc_txn_total.inc_by(u64::from(reads > 1));
-    let header = reactor.header(outcome.revision);
-    reactor.frame.set(&txn_response(&outcome, header)).map_err(unary_too_large)?;
     Ok(outcome)
 }
 
@@ -225,10 +248,23 @@ fn store_reads(request: &pb::TxnRequest, succeeded: bool, responses: &[OpOutcome
 /// operations, each compare, each operation by itself, and then keys that are put twice.
 fn check(txn: &pb::TxnRequest, max_ops: usize) -> Result<()> {
     check_ops(txn, max_ops)?;
+    // DIFF(etcd): etcd limits each path through the tree, which leaves its size almost unlimited.
+    if count_ops(txn) > max_ops.max(TREE_WIDTH_MIN).saturating_pow(2) {
+        return Err(Error::TooManyOps.into());
+    }
     for branch in [&txn.success, &txn.failure] {
         Intervals::of(branch)?;
     }
     Ok(())
+}
+
+/// The compares and operations of all branches, at any depth.
+fn count_ops(txn: &pb::TxnRequest) -> usize {
+    let ops = txn.success.iter().chain(&txn.failure).map(|op| match &op.request {
+        Some(Request::RequestTxn(inner)) => 1 + count_ops(inner),
+        _ => 1,
+    });
+    txn.compare.len() + ops.sum::<usize>()
 }
 
 fn check_ops(txn: &pb::TxnRequest, max_ops: usize) -> Result<()> {

@@ -52,7 +52,7 @@ impl Job {
                     let store_time = started_at.elapsed();
                     TaskMessage::WorkerResult(WorkerResult { call, request, store_time, result })
                 }
-                Outcome::NeedsMemory(bytes) => TaskMessage::LargeRange { call, request, bytes },
+                Outcome::NeedsMemory(bytes) => TaskMessage::LargeResponse { call, request, bytes },
             };
             // The reactor may be gone.
             let _ = to_reactor.send(message);
@@ -75,8 +75,8 @@ impl Job {
         });
     }
 
-    /// Starts the job with capacity only for a small response. A range that needs more ends with
-    /// [`TaskMessage::LargeRange`]; the responses of all other jobs are small.
+    /// Starts the job with capacity only for a small response. A range or transaction that needs more ends with
+    /// [`TaskMessage::LargeResponse`]; the responses of all other jobs are small.
     pub(crate) fn start_speculative(self) {
         self.run(Account::SMALL_BYTES_MAX, Ok(None));
     }
@@ -163,6 +163,7 @@ impl ResponseBudget {
         }
         let bytes = self.bytes.get().max(frame.message_len());
         match self.reservation.into_inner() {
+            Some(reservation) if frame.len() == 0 => frame.reservation = Some(reservation),
             Some(reservation) => frame.wrap_kv_chunks(|bytes| reservation.distribute_over(bytes)),
             None if self.memory.is_some() || bytes > self.bytes_max => {
                 return Outcome::NeedsMemory(bytes);
@@ -278,7 +279,7 @@ mod tests {
                 );
                 job.start_speculative();
                 let message = results.recv().await.expect("an outcome");
-                assert_eq!(matches!(message, TaskMessage::LargeRange { .. }), is_large);
+                assert_eq!(matches!(message, TaskMessage::LargeResponse { .. }), is_large);
             }
         });
     }

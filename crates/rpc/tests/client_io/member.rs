@@ -188,7 +188,7 @@ impl Member {
                 ));
             }
         });
-        let ids = RequestIds::new(1, 0, OsClock::new().unix_time());
+        let ids = RequestIds::new(1, 0);
         let reactor = Reactor::new(link.clone(), ids, Arc::clone(&inbox));
         let (reactor, runtime) = match clock {
             ReactorClock::Running => {
@@ -238,7 +238,7 @@ impl Member {
         let inbox = Arc::new(Inbox::new());
         self.other_reactors.push(Arc::clone(&inbox));
         let number = u8::try_from(self.other_reactors.len()).expect("few reactors");
-        let ids = RequestIds::new(1, number, OsClock::new().unix_time());
+        let ids = RequestIds::new(1, number);
         let reactor = Reactor::new(self.link.clone(), ids, Arc::clone(&inbox));
         std::thread::spawn(move || reactor.run().expect("a runtime"));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -412,6 +412,7 @@ impl MockBackend {
                 ..apply::Settings::default()
             },
             first_request_id: 15 << 44,
+            defers_long_ranges: true,
             ..apply::Options::default()
         };
         let voters = ConfState::from_voters(vec![1]);
@@ -736,6 +737,9 @@ impl Inner {
             self.hub.notify(&batch, &mut responses);
         }
         deliver(responses, inbox);
+        for reply in out.unfinished {
+            inbox.push(ReactorMessage::Unfinished(Box::new(reply)));
+        }
         if !out.replies.is_empty() {
             out.replies.iter_mut().for_each(|reply| reply.took = self.apply_time);
             inbox.push(ReactorMessage::Replies(out.replies));

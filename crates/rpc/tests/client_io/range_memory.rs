@@ -2,9 +2,10 @@
 //! requests are served meanwhile.
 
 use api::etcdserverpb as pb;
+use pb::request_op::Request;
 use testkit::kv;
 
-use crate::client::{Call, Client, PUT, RANGE, frame, get};
+use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
 use crate::member::Member;
 
 const MEMORY_BYTES: usize = 4 << 20;
@@ -187,5 +188,51 @@ async fn a_list_that_can_never_fit_is_rejected_with_advice() {
             client.call(RANGE, &page).await.ok::<pb::RangeResponse>().kvs.len(),
             2 * records
         );
+    }
+}
+
+/// A transaction that reads the list this many times, after a put if it is a write.
+fn lists(count: usize, is_write: bool) -> pb::TxnRequest {
+    let put = is_write.then(|| Request::RequestPut(kv::put("written", "")));
+    kv::txn(put.into_iter().chain(vec![Request::RequestRange(list()); count]))
+}
+
+#[tokio::test]
+async fn a_request_whose_response_cannot_fit_is_rejected_before_it_is_proposed() {
+    for shape in SHAPES {
+        let (member, client) = start(shape).await;
+        for is_write in [false, true] {
+            let (proposed, _) = member.mock.request_counts();
+            let rejected = client.call(TXN, &lists(2, is_write)).await;
+            assert_eq!(rejected.code, api::Code::ResourceExhausted as i32, "{}", rejected.message);
+            assert_eq!(member.mock.request_counts().0, proposed);
+            // Each needs most of the memory, so the one before must have released it.
+            for _ in 0..3 {
+                let served: pb::TxnResponse = client.call(TXN, &lists(1, is_write)).await.ok();
+                assert!(prost::Message::encoded_len(&served) > 3_000_000);
+            }
+        }
+        put(&client, "lz".to_owned(), 1_400_000).await;
+        let delete = |end| pb::DeleteRangeRequest { prev_kv: true, ..kv::delete("l", end) };
+        let method = "/etcdserverpb.KV/DeleteRange";
+        let rejected = client.call(method, &delete("m")).await;
+        assert_eq!(rejected.code, api::Code::ResourceExhausted as i32, "{}", rejected.message);
+        let deleted: pb::DeleteRangeResponse = client.call(method, &delete("lz")).await.ok();
+        assert_eq!(deleted.prev_kvs.len(), shape.0);
+    }
+}
+
+#[tokio::test]
+async fn transactions_that_need_more_than_the_memory_together_take_turns() {
+    let (member, _client) = start(SHAPES[0]).await;
+    let calls = (0..6).map(|number| {
+        let address = member.address;
+        tokio::spawn(async move {
+            let client = Client::connect(address).await;
+            client.call(TXN, &lists(1, number % 2 == 0)).await.ok::<pb::TxnResponse>()
+        })
+    });
+    for call in Vec::from_iter(calls) {
+        assert!(prost::Message::encoded_len(&call.await.expect("a response")) > 3_000_000);
     }
 }

@@ -167,6 +167,10 @@ pub(crate) fn apply(
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,
+        // This is twice the limit at proposal, so that only a store that grows suddenly reaches it.
+        response_bytes_max: range_memory(resources)
+            .map_or(usize::MAX, |memory| 2 * memory.bytes())
+            .min(api::frame::MESSAGE_BYTES_MAX),
         deletion_step_keys: std::num::NonZeroUsize::new(DELETION_STEP_KEYS),
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,
@@ -176,7 +180,7 @@ pub(crate) fn apply(
         },
         publish_timeout: config.request_timeout(),
         cluster_version,
-        first_request_id: RequestIds::new(member_id, SERVER_REACTOR, clock.unix_time()).next_id(),
+        first_request_id: RequestIds::new(member_id, SERVER_REACTOR).next_id(),
         watch: mvcc::watch::Options {
             progress_notify_interval: config.watch_progress_notify_interval,
             seed: clock.unix_time().as_nanos() as u64,
@@ -184,6 +188,7 @@ pub(crate) fn apply(
             reserve_bytes: watch_reserve_bytes(resources),
             ..mvcc::watch::Options::default()
         },
+        ..apply::Options::default()
     }
 }
 

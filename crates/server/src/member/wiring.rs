@@ -112,10 +112,8 @@ impl Components {
         let Writers { to_commit, commit, to_disk, disk } =
             disks.start_writers(shared, &applier, committer, writer, wal_dir.clone())?;
         let scrub = threads::scrub::start(shared, &peers.requests)?;
-        let (to_scans, scans) = threads::scans::start(shared)?;
         let outputs = Outputs {
             commit: to_commit,
-            scans: to_scans,
             peers: peers.clone(),
             monitor: monitor_queue,
             disk_guard: disk_guard.clone(),
@@ -141,7 +139,6 @@ impl Components {
             to_apply: shared.apply.clone(),
             apply,
             commit,
-            scans,
             watch,
             scrub,
             transport: peers.transport,

@@ -17,7 +17,6 @@ use api::wire::Encode as _;
 use bytes::Bytes;
 use metrics::Metrics;
 use parking_lot::Mutex;
-use platform::Clock;
 use prost::Message as _;
 use replica::{ConfProposal, Event, TimeLimits};
 use rpc::{AccessLog, PEER_REACTOR, RequestIds, State};
@@ -69,7 +68,7 @@ impl PeerRequests {
         access_log: Option<Arc<AccessLog>>,
     ) -> Self {
         let timeout = shared.config.request_timeout();
-        let ids = RequestIds::new(shared.state.member_id, PEER_REACTOR, shared.clock.unix_time());
+        let ids = RequestIds::new(shared.state.member_id, PEER_REACTOR);
         Self {
             state: Arc::clone(&shared.state),
             metrics: Arc::clone(&shared.metrics),

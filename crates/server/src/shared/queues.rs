@@ -18,10 +18,6 @@ pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
 /// How many inputs apply takes before it passes its output on.
 pub(crate) const APPLY_BATCH_MAX: usize = 256;
 
-/// The capacity of the `scans` queue, in transactions with long ranges. When it is full, apply
-/// reads the ranges itself.
-pub(crate) const SCANS_MAX: usize = 256;
-
 /// The capacity of the watch hub's queue. When it is full, apply buffers its events, and the RPC
 /// layer its requests.
 pub(crate) const WATCH_INPUTS_MAX: usize = 1024;

@@ -70,18 +70,19 @@ pub(crate) fn restore<D: Disk>(
     let first_version = if boot.is_alone() { version_pin.highest() } else { Version::CLUSTER_MIN };
     let saved_index =
         index_cache::load(&config.files(), start_mode, &cluster, &mut storage.committer);
+    let apply_options = options::apply(
+        config,
+        settings,
+        resources,
+        member_id,
+        extra_settings,
+        first_version,
+        clock,
+    );
     let (mut applier, hub) = Applier::restore_with(
         backend,
         saved_index,
-        options::apply(
-            config,
-            settings,
-            resources,
-            member_id,
-            extra_settings,
-            first_version,
-            clock,
-        ),
+        apply::Options { last_replayed: boot.last_entry(), ..apply_options },
         cluster,
         loaded.conf_state,
         loaded.snapshot_index,

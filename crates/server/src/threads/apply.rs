@@ -5,11 +5,11 @@ mod slow_entries;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, TrySendError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use apply::{Applier, ApplyQueue, Input, Output, UnfinishedReply};
+use apply::{Applier, ApplyQueue, Input, Output};
 use mvcc::watch::Response;
 use platform::{Clock, OsClock};
 use replica::Event;
@@ -21,7 +21,6 @@ use tracing::{info, warn};
 use self::slow_entries::Stopwatch;
 use super::commit::CommitInput;
 use super::publisher::Publisher;
-use super::scans;
 use super::watch::{Notified, Watchers};
 use crate::LaunchError;
 use crate::heal::monitor::MonitorInput;
@@ -61,7 +60,6 @@ pub(crate) struct Outputs {
     /// The queue of the commit thread.
     pub(crate) commit: Sender<CommitInput>,
     /// The queue of the thread `scans`.
-    pub(crate) scans: SyncSender<UnfinishedReply>,
     pub(crate) peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
     pub(crate) monitor: Option<Sender<MonitorInput>>,
@@ -87,9 +85,7 @@ pub(crate) fn start(
         consensus_task: shared.consensus_task.clone(),
         shared_applied_index: Arc::clone(&shared.applied),
         // Only the reactor in the ID matters.
-        consensus_outbox: ApplyNotifications::new(
-            RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id(),
-        ),
+        consensus_outbox: ApplyNotifications::new(RequestIds::new(0, SERVER_REACTOR).next_id()),
         outputs,
         watchers,
         inboxes: Arc::clone(&shared.inboxes),
@@ -362,7 +358,7 @@ impl ApplyStage {
         let _inline_run =
             reactor_to_run_inline(&self.inboxes, out, responses).and_then(Inbox::try_inline);
         drop(notified);
-        self.submit_scans(out);
+        self.deliver_unfinished(out);
         self.deliver_replies(out);
         self.deliver_command_responses(out);
         self.notify_consensus(out);
@@ -390,13 +386,11 @@ impl ApplyStage {
         }
     }
 
-    fn submit_scans(&self, out: &mut Output) {
-        for unfinished in out.unfinished.drain(..) {
-            if let Err(TrySendError::Full(unsent) | TrySendError::Disconnected(unsent)) =
-                self.outputs.scans.try_send(unfinished)
-            {
-                out.replies.push(scans::finish(unsent, &self.clock));
-            }
+    /// The reactors have the ranges read, since only they know whether a client still waits.
+    fn deliver_unfinished(&self, out: &mut Output) {
+        for reply in out.unfinished.drain(..) {
+            let reactor = rpc::reactor_of(reply.id());
+            deliver(&self.inboxes, reactor, ReactorMessage::Unfinished(Box::new(reply)));
         }
     }
 
@@ -478,9 +472,7 @@ fn reactor_to_run_inline<'a>(
     out: &Output,
     responses: &[Response],
 ) -> Option<&'a Inbox> {
-    // Apply may have to read the ranges of unfinished replies, and the reactor must not wait for
-    // that.
-    if out.replies.len() + responses.len() > INLINE_MESSAGES_MAX || !out.unfinished.is_empty() {
+    if out.replies.len() + responses.len() > INLINE_MESSAGES_MAX {
         return None;
     }
     let watch_reactors = responses.iter().map(|response| Token(response.stream).reactor());

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 
-use platform::Clock;
 use rpc::{
     AccessLog, Activity, ForwardedRequest, Inbox, Link, Reactor, RequestIds, Tracer, WatchInput,
 };
@@ -43,7 +42,7 @@ pub(crate) fn start(
         activity: Arc::new(Activity::new(access_log)),
     };
     let start = |(reactor_id, inbox): (u8, &Arc<Inbox>)| {
-        let ids = RequestIds::new(shared.state.member_id, reactor_id, shared.clock.unix_time());
+        let ids = RequestIds::new(shared.state.member_id, reactor_id);
         let reactor = Reactor::new(link.clone(), ids, Arc::clone(inbox));
         start_thread(&format!("front-door-{reactor_id}"), move || {
             if let Err(err) = reactor.run() {

@@ -147,7 +147,10 @@ impl Process {
         let (mut applier, hub) = Applier::restore_with(
             loaded.backend,
             cache.map(|cache| cache.install(&mut storage.committer)),
-            apply_options(id, &identity.name, settings, seed),
+            apply::Options {
+                last_replayed: loaded.boot.last_entry(),
+                ..apply_options(id, &identity.name, settings, seed)
+            },
             loaded.cluster,
             loaded.conf_state,
             loaded.snapshot_index,

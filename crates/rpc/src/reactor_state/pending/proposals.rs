@@ -2,6 +2,7 @@
 //! iteration, and the calls that wait for their outcome. [`Admission`] decides when a proposal is
 //! submitted and when it ends; this module encodes, sends and reports.
 
+use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use super::quota_holds::{InDoubtHolds, QuotaHold};
 use super::{CONSENSUS_QUEUE_FULL, Failure, Leader};
 use crate::call::{CallInfo, CallKey, Flow};
 use crate::member::pool::Reservation;
+use crate::member::range_memory::RangeReservation;
 use crate::observe::{Observer, ProposalFailure, RetainedMessage};
 use crate::task::password::AuthAttempt;
 use crate::{Link, RequestIds};
@@ -172,6 +174,8 @@ pub(crate) struct Proposals {
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
     in_doubt: InDoubtHolds,
+    /// The memory for large responses, until their calls end.
+    response_memory: HashMap<CallKey, RangeReservation>,
 }
 
 impl Proposals {
@@ -182,6 +186,7 @@ impl Proposals {
             unawaited_count: 0,
             may_have_orphans: false,
             in_doubt: InDoubtHolds::default(),
+            response_memory: HashMap::new(),
         }
     }
 
@@ -329,8 +334,20 @@ impl Proposals {
         }
     }
 
+    /// Keeps the memory for the response of an open RPC, at most until [`Proposals::withdraw`].
+    pub(crate) fn hold_memory(&mut self, call: CallKey, reservation: RangeReservation) {
+        self.response_memory.insert(call, reservation);
+    }
+
+    /// Takes the memory that [`Proposals::hold_memory`] has kept for an RPC.
+    #[inline]
+    pub(crate) fn take_memory(&mut self, call: CallKey) -> Option<RangeReservation> {
+        if self.response_memory.is_empty() { None } else { self.response_memory.remove(&call) }
+    }
+
     /// Drops the proposal of an RPC that has ended, unless it is in flight.
     pub(crate) fn withdraw(&mut self, call: CallKey, link: &Link, observer: &mut Observer) {
+        drop(self.take_memory(call));
         if self.admission.has_waiting()
             && let Some(mut ended) = self.admission.withdraw(call)
         {

@@ -127,3 +127,12 @@ proptest! {
         prop_assert_eq!(deletes.contains(key.as_bytes()), expected);
     }
 }
+
+#[test]
+fn siblings_share_the_limit_of_the_whole_tree() {
+    let nest = |ops: &str, width: usize| format!("({}|) ", ops.repeat(width));
+    let three_levels = nest(&nest("r:a ", 30), 30).repeat(30);
+    assert_eq!(checked(&nest("r:a ", 64).repeat(64), 128), "ok");
+    assert_eq!(checked(&three_levels, 128), "too many");
+    assert_eq!(checked(&three_levels, 256), "ok");
+}
