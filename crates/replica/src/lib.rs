@@ -18,12 +18,14 @@ mod backlog;
 mod ballast;
 pub mod boot;
 pub mod data_dir;
+mod disk_writer;
 mod forwarded;
 pub mod founding;
 pub mod handshake;
 mod hashes;
 mod held_appends;
 pub mod index_cache;
+mod install;
 pub mod invariants;
 pub mod lazy;
 mod leases;
@@ -45,7 +47,11 @@ mod time_limits;
 mod wal_writes;
 
 pub use ballast::{Ballast, DiskFullAction};
+pub use disk_writer::{
+    DiskError, DiskInput, DiskProgress, DiskWriter, Preallocation, PurgeOptions,
+};
 pub use hashes::to_hash;
+pub use install::{InstallError, Installed, install_database};
 pub use log_writer::LogWriter;
 pub use member_type::{MemberType, has_added_itself};
 pub use message::{

@@ -25,7 +25,7 @@ use mvcc::watch::{Command, Hub, Response};
 use platform::MemDisk;
 use raft::Message;
 use replica::lazy::{ApplyNotifications, DeferredCommit};
-use replica::{Event, LeaseResponse, LogWriter, Persist, Replica};
+use replica::{DiskInput, DiskWriter, Event, LeaseResponse, Replica};
 
 use self::append_streams::AppendStream;
 pub use self::boot::{Identity, Settings};
@@ -37,7 +37,7 @@ use crate::observer::Observer;
 pub enum Stage {
     /// `replica::Replica`.
     Consensus,
-    /// `replica::LogWriter`.
+    /// `replica::DiskWriter`.
     Disk,
     /// `apply::Applier`.
     Apply,
@@ -121,15 +121,6 @@ pub struct Leadership {
 }
 
 #[derive(Debug)]
-enum DiskInput {
-    Persist(Persist),
-    SaveSnapshot(raft::Snapshot),
-    /// Includes the follower's ID. The server reads on another thread; here the read is queued with
-    /// the other disk inputs.
-    ReadLog(u64, wal::Lookup),
-}
-
-#[derive(Debug)]
 enum CommitInput {
     Commit(backend::Batch),
     Defragment,
@@ -180,9 +171,8 @@ pub struct Process {
     pub history: Option<heal::History>,
     /// The data with which its log begins.
     pub origin: Option<replica::origin::Origin>,
-    log: LogWriter<GuardedDisk>,
+    log: DiskWriter<GuardedDisk, MemDisk>,
     wal_dir: PathBuf,
-    retention: replica::Retention,
     pub(crate) disk: MemDisk,
     committer: Committer<GuardedDisk>,
     disk_guard: DiskGuard,
@@ -198,6 +188,8 @@ pub struct Process {
     append_streams: BTreeMap<u64, AppendStream>,
     events: VecDeque<Event>,
     disk_queue: VecDeque<DiskInput>,
+    /// Reads of the WAL, with the follower's ID. The server has another thread for them.
+    log_reads: Vec<(u64, wal::Lookup)>,
     inputs: VecDeque<Input>,
     intake: apply::ApplyQueue,
     commit_inputs: VecDeque<CommitInput>,
@@ -226,7 +218,10 @@ impl Process {
                     || (self.awaits_applied && self.published_index > self.replica.applied())
             }
             Stage::Scans => !self.deferred_scans.is_empty(),
-            Stage::Disk => !self.disk_queue.is_empty() && !self.is_waiting(stage),
+            Stage::Disk => {
+                (!self.disk_queue.is_empty() || !self.log_reads.is_empty())
+                    && !self.is_waiting(stage)
+            }
             Stage::Apply => !self.inputs.is_empty(),
             Stage::Commit => !self.commit_inputs.is_empty() && !self.is_waiting(stage),
             Stage::Watch => !self.watch.is_empty() || self.hub.has_work(),

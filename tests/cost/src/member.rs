@@ -215,9 +215,11 @@ impl Machine {
 
     fn write(&mut self) {
         for persist in self.writes.drain(..) {
-            let responses = self.log.append(persist).expect(MEM_DISK_IS_INFALLIBLE);
-            if !responses.is_empty() {
-                self.events.push(Event::Persisted(responses));
+            for step in persist.steps() {
+                self.log.perform(step).expect(MEM_DISK_IS_INFALLIBLE);
+            }
+            if !persist.responses.is_empty() {
+                self.events.push(Event::Persisted(persist.responses));
             }
         }
     }

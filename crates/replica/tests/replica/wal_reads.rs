@@ -8,7 +8,7 @@ use cluster::{Cluster, Member, Version};
 use platform::{Call, Disk, Layer, Layered, MemDisk};
 use raft::{ConfState, Entry, EntryId, HardState, Snapshot, SnapshotMetadata};
 use replica::boot::{self, Start};
-use replica::{Boot, LogWriter};
+use replica::{Boot, LogStep, LogWriter};
 use wal::snap::Snapshotter;
 use wal::{Lookup, Wal};
 
@@ -64,7 +64,7 @@ fn member(snapshots: &[u64]) -> MemDisk {
         let state = HardState { term: TERM, vote: 1, commit: index };
         writer.log.save(&state, &[entry], true).expect("saved");
         if snapshots.contains(&index) {
-            writer.save_snapshot(&snapshot(index)).expect("saved");
+            writer.perform(LogStep::RecordSnapshot(&snapshot(index))).expect("saved");
         }
     }
     writer.log.close().expect("closed");

@@ -8,6 +8,7 @@ use std::time::Duration;
 use backend::{Backend, Batch, CommitStep, Committed, Committer};
 use metrics::Metrics;
 use platform::{Clock, Disk, OsClock, Yielder};
+use replica::{InstallError, Installed, install_database};
 use tracing::{error, info, warn};
 use wal::snap::Snapshotter;
 
@@ -203,15 +204,19 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
 
     fn install(&mut self, incoming_snapshot: &raft::SnapshotMetadata) -> Backend {
         failpoint!(applyBeforeOpenSnapshot);
-        let path = match self.snapshotter.db_path(incoming_snapshot.index) {
-            Ok(path) => path,
-            Err(err) => fatal("failed to find database snapshot file", &err),
+        let Self { committer, snapshotter, options, .. } = self;
+        let index = incoming_snapshot.index;
+        let install_result = match install_database(committer, snapshotter, index, options.clone())
+        {
+            Ok(Installed { mut backend, removal_error }) => {
+                if let Some(err) = removal_error {
+                    warn!(error = %err, "failed to remove the databases of earlier snapshots");
+                }
+                add_checksums(&mut backend, committer).map(|()| backend)
+            }
+            Err(InstallError::Missing(err)) => fatal("failed to find database snapshot file", &err),
+            Err(InstallError::Backend(err)) => Err(err),
         };
-        let install_result =
-            self.committer.install(&path, self.options.clone()).and_then(|mut backend| {
-                add_checksums(&mut backend, &mut self.committer)?;
-                Ok(backend)
-            });
         failpoint!(applyAfterOpenSnapshot);
         self.meter.take();
         match install_result {
@@ -221,11 +226,6 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                     "incoming-leader-snapshot-term" = incoming_snapshot.term,
                     "applied snapshot"
                 );
-                // A member that keeps receiving snapshots from the leader takes none of its own,
-                // which would otherwise remove these files.
-                if let Err(err) = self.snapshotter.release_dbs(incoming_snapshot.index) {
-                    warn!(error = %err, "failed to remove the databases of earlier snapshots");
-                }
                 backend
             }
             Err(err) => self.on_corruption.backend_failed("failed to open snapshot backend", &err),

@@ -14,6 +14,7 @@ use replica::origin::Origin;
 use replica::survey::Refusal;
 use replica::{Replica, TimeLimits};
 
+use super::disk_stages::disk_writer;
 use super::keep_alives::KeepAlives;
 use super::space::{DiskGuard, GuardedDisk};
 use super::{Exit, Leadership, Process, disk_error, index_cache, invariants};
@@ -202,9 +203,8 @@ impl Process {
             pending_snapshots: None,
             history: None,
             origin,
-            log,
+            log: disk_writer(log, disk, settings),
             wal_dir: files.wal_dir,
-            retention: replica::Retention::default(),
             disk: disk.clone(),
             committer,
             disk_guard: guard,
@@ -218,6 +218,7 @@ impl Process {
             append_streams: BTreeMap::new(),
             events: VecDeque::new(),
             disk_queue: VecDeque::new(),
+            log_reads: Vec::new(),
             inputs: VecDeque::new(),
             intake: apply::ApplyQueue::default(),
             commit_inputs: VecDeque::new(),

@@ -68,10 +68,10 @@ impl Process {
                     .flush(|batch| self.disk_queue.push_back(DiskInput::Persist(batch)));
                 self.disk_queue.push_back(DiskInput::SaveSnapshot(snapshot));
             }
-            Effect::Retain(retention) => self.retention = retention,
+            Effect::Retain(retention) => self.disk_queue.push_back(DiskInput::Retain(retention)),
             Effect::ReadLog { follower, lookup } => {
                 observer.wal_reads += 1;
-                self.disk_queue.push_back(DiskInput::ReadLog(follower, lookup));
+                self.log_reads.push((follower, lookup));
             }
             Effect::Apply(entries) => {
                 observer.on_commit(self.id, &entries);

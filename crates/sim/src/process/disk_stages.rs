@@ -5,35 +5,94 @@ use std::path::Path;
 
 use apply::Input;
 use backend::DefragProgress;
-use platform::Disk as _;
+use platform::{Disk as _, MemDisk};
 use raft::Message;
-use replica::{Event, Persist};
+use replica::{
+    DiskProgress, DiskWriter, Event, Installed, LogWriter, Preallocation, PurgeOptions,
+    install_database,
+};
 
-use super::{CommitInput, DiskInput, Exit, Process, disk_error, invariants};
+use super::boot::files_on;
+use super::space::GuardedDisk;
+use super::{CommitInput, Exit, Process, Settings, disk_error, invariants};
 use crate::observer::Observer;
 
+pub(super) fn disk_writer(
+    log: LogWriter<GuardedDisk>,
+    disk: &MemDisk,
+    settings: &Settings,
+) -> DiskWriter<GuardedDisk, MemDisk> {
+    let unguarded = files_on(disk.clone());
+    let options = PurgeOptions {
+        wal_dir: unguarded.wal_dir.clone(),
+        segment_bytes: settings.segment_bytes,
+        max_wals: settings.keep_files,
+        max_snapshots: settings.keep_files,
+    };
+    DiskWriter::new(log, unguarded.snapshotter(), options)
+}
+
+/// What the disk stage has to act on after a run of its writer.
+#[derive(Default)]
+struct DiskResults {
+    events: Vec<Event>,
+    saved_snapshot: Option<u64>,
+    is_snapshot_postponed: bool,
+    /// The server goes on after a failed removal. Here the error stands for a kill at that point.
+    failure: Option<wal::Error>,
+}
+
+impl DiskResults {
+    fn add(&mut self, progress: DiskProgress<'_>) {
+        match progress {
+            DiskProgress::Persisted { responses, .. } if !responses.is_empty() => {
+                self.events.push(Event::Persisted(responses));
+            }
+            DiskProgress::SnapshotSaved(index) => self.saved_snapshot = Some(index),
+            DiskProgress::SnapshotPostponed(_) => self.is_snapshot_postponed = true,
+            DiskProgress::RemovalFailed(error) => self.failure = Some(error),
+            _ => {}
+        }
+    }
+}
+
 impl Process {
-    /// Removes the oldest WAL segments and snapshots if there are too many, as the disk thread
-    /// does.
+    /// Removes the oldest WAL segments and snapshots if there are too many.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn purge(&mut self) -> Result<(), Exit> {
-        let Self { disk, wal_dir, retention, settings, .. } = &*self;
-        let purge = || {
-            let unlimited = disk.capacity().is_none().then_some(u64::MAX);
-            let free_bytes = disk.free_bytes(wal_dir).or(unlimited);
-            retention.purge(disk, wal_dir, settings.keep_files, settings.segment_bytes, free_bytes)
-        };
-        while purge().map_err(disk_error)?.has_more {}
-        let snapshot_index = self.log.log.snapshot_index();
-        self.log.snapshotter.purge(self.settings.keep_files, snapshot_index).map_err(disk_error)?;
-        Ok(())
+        loop {
+            let unlimited = self.disk.capacity().is_none().then_some(u64::MAX);
+            let free_bytes = self.disk.free_bytes(&self.wal_dir).or(unlimited);
+            let mut results = DiskResults::default();
+            let purged = self.log.purge(&self.disk, free_bytes, &mut |step| results.add(step));
+            self.take_results(results)?;
+            if !purged.map_err(disk_error)?.has_more {
+                return Ok(());
+            }
+        }
+    }
+
+    fn take_results(&mut self, results: DiskResults) -> Result<(), Exit> {
+        self.events.extend(results.events);
+        if results.is_snapshot_postponed && self.disk_guard.preallocation() == Preallocation::Ahead
+        {
+            return Err(disk_error("no room for a snapshot"));
+        }
+        results.failure.map_or(Ok(()), |error| Err(disk_error(error)))
     }
 
     /// The index of the last snapshot that the WAL has recorded.
     pub(crate) fn snapshot_index(&self) -> u64 {
-        self.log.log.snapshot_index()
+        self.log.snapshot_index()
+    }
+
+    /// The indexes of the databases that it has received with snapshots, and still has.
+    pub(crate) fn received_databases(&self) -> Vec<u64> {
+        let names = self.disk.list(&self.wal_dir.with_file_name("snap"));
+        let index = |name: &String| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
+        names.expect("the folder can be listed").iter().filter_map(index).collect()
     }
 
     /// If there are more WAL segments or snapshots than the member keeps: the index in the name of
@@ -64,7 +123,7 @@ impl Process {
         is_truncated: bool,
     ) -> Result<(), Exit> {
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
-        let mut file = self.log.snapshotter.receive_db(index, unique_id).map_err(disk_error)?;
+        let mut file = self.log.snapshotter().receive_db(index, unique_id).map_err(disk_error)?;
         let parts = database.chunks(32 << 10);
         let count = parts.len();
         for part in parts.take(if is_truncated { count / 2 } else { count }) {
@@ -79,42 +138,29 @@ impl Process {
         Ok(())
     }
 
-    pub(super) fn run_disk(&mut self, batch: usize) -> Result<(), Exit> {
-        let is_log_short = self.disk_guard.is_log_short();
-        if let Some(is_short) = is_log_short {
-            self.log.log.defer_next(is_short).map_err(disk_error)?;
+    pub(super) fn run_disk(&mut self, batch: usize, observer: &mut Observer) -> Result<(), Exit> {
+        for (follower, lookup) in self.log_reads.drain(..) {
+            let excerpt = lookup.read(&self.disk, &self.wal_dir).unwrap_or_default().into();
+            self.events.push_back(Event::LogRead { follower, index: lookup.first.index, excerpt });
         }
-        let mut merged = Persist::default();
-        for input in self.disk_queue.drain(..batch.min(self.disk_queue.len())) {
-            let barrier = match input {
-                DiskInput::Persist(persist) => match merged.merge(persist) {
-                    None => continue,
-                    Some(barrier) => Ok(barrier),
-                },
-                DiskInput::SaveSnapshot(snapshot) => Err(snapshot),
-                DiskInput::ReadLog(follower, lookup) => {
-                    let excerpt = lookup.read(&self.disk, &self.wal_dir).unwrap_or_default().into();
-                    self.events.push_back(Event::LogRead {
-                        follower,
-                        index: lookup.first.index,
-                        excerpt,
-                    });
-                    continue;
-                }
-            };
-            let responses = self.log.append(std::mem::take(&mut merged)).map_err(disk_error)?;
-            self.events.push_back(Event::Persisted(responses));
-            match barrier {
-                Ok(persist) => merged = persist,
-                Err(snapshot) => self.log.save_snapshot(&snapshot).map_err(disk_error)?,
-            }
-        }
-        let responses = self.log.append(merged).map_err(disk_error)?;
-        self.events.push_back(Event::Persisted(responses));
-        if is_log_short.is_none() {
-            self.log.log.prepare_next().map_err(disk_error)?;
+        let inputs = self.disk_queue.drain(..batch.min(self.disk_queue.len()));
+        let preallocation = self.disk_guard.preallocation();
+        let mut results = DiskResults::default();
+        self.log.write(inputs, preallocation, &mut |step| results.add(step)).map_err(disk_error)?;
+        let saved_snapshot = results.saved_snapshot;
+        self.take_results(results)?;
+        if let Some(index) = saved_snapshot {
+            self.check_released(index, observer);
         }
         Ok(())
+    }
+
+    /// Checks that no received database is left behind a snapshot that is saved or installed.
+    fn check_released(&self, index: u64, observer: &mut Observer) {
+        if let Some(old) = self.received_databases().into_iter().find(|old| *old < index) {
+            let id = self.id;
+            observer.violation(format!("{id:x} keeps the database of snapshot {old} at {index}"));
+        }
     }
 
     pub(super) fn run_commit(&mut self, batch: usize, observer: &mut Observer) -> Result<(), Exit> {
@@ -137,13 +183,17 @@ impl Process {
                     }
                 }
                 CommitInput::Install(snapshot) => {
-                    let path = self
-                        .log
-                        .snapshotter
-                        .db_path(snapshot.metadata.index)
-                        .map_err(disk_error)?;
+                    let index = snapshot.metadata.index;
                     let options = self.applier.backend().options().clone();
-                    let mut backend = self.committer.install(&path, options).map_err(disk_error)?;
+                    let Installed { mut backend, removal_error } = install_database(
+                        &mut self.committer,
+                        self.log.snapshotter(),
+                        index,
+                        options,
+                    )
+                    .map_err(disk_error)?;
+                    removal_error.map_or(Ok(()), |error| Err(disk_error(error)))?;
+                    self.check_released(index, observer);
                     self.committer.add_checksums(&mut backend, |_| ()).map_err(disk_error)?;
                     Input::Installed(backend)
                 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use api::etcdserverpb::AlarmType;
 use apply::{Command, DefragNeed, DiskSpace, Input, SlotAnswer, SlotReport, SlotStep};
 use platform::{Call, Layer, Layered, MemDisk};
-use replica::{Ballast, DiskFullAction, Event};
+use replica::{Ballast, DiskFullAction, Event, Preallocation};
 
 use super::boot::files_on;
 use super::{Exit, Process, Stage, disk_error};
@@ -56,9 +56,12 @@ impl DiskGuard {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the WAL should have short segments; `None` without the setting.
-    pub(super) fn is_log_short(&self) -> Option<bool> {
-        self.lock().as_ref().map(|state| state.is_log_short)
+    /// With the setting, the ballast replaces the preallocated segment.
+    pub(super) fn preallocation(&self) -> Preallocation {
+        match &*self.lock() {
+            Some(state) => Preallocation::Deferred { is_short: state.is_log_short },
+            None => Preallocation::Ahead,
+        }
     }
 
     pub(super) fn set_dispensable(&self, is_dispensable: bool) {
@@ -161,12 +164,12 @@ impl Process {
         }
         if let Some(state) = self.disk_guard.lock().as_mut() {
             state.now = now;
-            state.snapshot_index = self.log.log.snapshot_index();
+            state.snapshot_index = self.log.snapshot_index();
         }
         let earlier_events = self.events.len();
         let earlier_inputs = self.inputs.len();
         let result = match stage {
-            Stage::Disk => self.run_disk(batch),
+            Stage::Disk => self.run_disk(batch, observer),
             _ => self.run_commit(batch, observer),
         };
         let overcommit = self.disk_guard.lock().as_mut().and_then(|state| state.overcommit.take());
@@ -189,7 +192,7 @@ impl Process {
                 continue;
             }
             let waited = now - write.since;
-            let snapshot_index = self.log.log.snapshot_index();
+            let snapshot_index = self.log.snapshot_index();
             let action = self.disk_guard.lock().as_mut().map_or(DiskFullAction::Fail, |state| {
                 state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, snapshot_index)
             });
@@ -210,7 +213,7 @@ impl Process {
         if self.reports_disk_full {
             self.disk.show_capacity(Some(0));
         }
-        let snapshot_index = self.log.log.snapshot_index();
+        let snapshot_index = self.log.snapshot_index();
         let space = state.reserve.measure(now, self.applier.wanted_disk_bytes(), snapshot_index);
         if self.reports_disk_full {
             self.disk.show_capacity(None);
