@@ -84,6 +84,7 @@ pub fn missing_events(
             &catch_up::EVENTS,
             &bottlenecks::EVENTS,
             &[fault_pairs::EVENT],
+            &crate::tears::EVENTS,
         ]
         .concat(),
     };

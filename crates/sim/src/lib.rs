@@ -49,6 +49,7 @@ pub mod run;
 pub mod shrink;
 pub mod space;
 pub mod standby;
+pub mod tears;
 pub mod trace;
 pub mod watchers;
 pub mod world;

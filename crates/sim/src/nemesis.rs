@@ -452,6 +452,7 @@ impl World {
 
     /// Sometimes disrupts the installation of a snapshot: it takes long, or is never finished.
     pub fn maybe_disrupt_install(&mut self, node: usize) {
+        self.delay_snapshot_before_tear(node);
         let kinds = [Fault::Stall, Fault::CrashDuringIo, Fault::KillDuringIo];
         let fault = *self.rng.pick(&kinds);
         if !self.plan.has(fault) || !self.rng.chance(500_000) {

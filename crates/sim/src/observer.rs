@@ -67,6 +67,8 @@ pub struct Observer {
     committed: BTreeMap<u64, CommittedEntry>,
     /// The times at which a higher index became known as committed, each with that index.
     committed_at: Vec<CommitAdvance>,
+    /// The indexes of the committed membership changes.
+    committed_changes: BTreeSet<u64>,
     /// Checksums of entries in any log, by term and index.
     entry_checksums: BTreeMap<EntryId, u32>,
     leader_by_term: BTreeMap<u64, u64>,
@@ -178,6 +180,9 @@ impl Observer {
             self.committed_at.push(CommitAdvance { at: self.now, index: last.index });
         }
         for entry in entries {
+            if entry.entry_type.is_conf_change() {
+                self.committed_changes.insert(entry.index);
+            }
             let term = entry.term;
             let actual = CommittedEntry { term, checksum: checksum(entry) };
             let expected = *self.committed.entry(entry.index).or_insert(actual);
@@ -201,6 +206,22 @@ impl Observer {
             self.violation(format!(
                 "{id:x} has lost its log, but takes part in a quorum: {kind:?}"
             ));
+        }
+    }
+
+    /// Checks that a candidate's configuration, which is that at the index `configured`, is at most
+    /// one change behind its log. Otherwise its quorums need not overlap with those of the cluster.
+    pub fn check_campaign(&mut self, request: &raft::Message, configured: u64) {
+        let raft::Message { msg_type, from, index, log_term, .. } = *request;
+        if !matches!(msg_type, MessageType::PreVote | MessageType::Vote)
+            || self.entry(index).is_none_or(|entry| entry.term != log_term)
+        {
+            return;
+        }
+        let later = self.committed_changes.range(configured + 1..);
+        let unapplied = later.take_while(|change| **change <= index).count();
+        if unapplied > 1 {
+            self.violation(format!("{from:x} campaigns {unapplied} changes behind its own log"));
         }
     }
 

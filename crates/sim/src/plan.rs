@@ -160,6 +160,8 @@ pub struct Plan {
     pub bottleneck_scenario: Option<Scenario>,
     /// If set, these two faults take the place of the others.
     pub fault_pair: Option<Pair>,
+    /// The scenario of torn writes that replaces the random faults, if any.
+    pub tear_scenario: Option<crate::tears::Scenario>,
 }
 
 impl Plan {
@@ -323,6 +325,7 @@ impl Plan {
             black_hole_mtu: None,
             bottleneck_scenario: None,
             fault_pair: None,
+            tear_scenario: None,
             settings: Settings {
                 election_ticks: *rng.pick(&[10, 10, 5]),
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),

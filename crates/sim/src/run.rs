@@ -156,6 +156,11 @@ pub fn run(seed: u64, options: &Options) -> Report {
     {
         report.append_with_counts(scenario.run(seed, options));
     }
+    if let Some(scenario) = crate::tears::Scenario::of_seed(seed)
+        && report.violations.is_empty()
+    {
+        report.append_with_counts(scenario.run(seed, options));
+    }
     if let Some(pair) = crate::fault_pairs::Pair::of_seed(seed)
         && report.violations.is_empty()
     {
@@ -261,6 +266,8 @@ impl World {
             self.check_bottleneck(scenario);
         } else if let Some(pair) = self.plan.fault_pair {
             self.check_fault_pair(pair);
+        } else if let Some(scenario) = self.plan.tear_scenario {
+            self.check_tears(scenario);
         } else {
             self.open_planned_black_hole();
             self.run_until(self.plan.fault_phase_duration);

@@ -112,6 +112,7 @@ impl ExpectedState {
         }
         let mut harness =
             Harness::resumed(identity, disk.clone(), settings, observer, self.recoveries, seed);
+        check_commit_index(disk)?;
         let describe_exit = |exit: Exit| format!("the member exits: {exit:?}");
         harness.boot(TARGET).map_err(|exit| format!("the member can't start: {exit:?}"))?;
         let process = harness.members[TARGET].process.as_deref().expect("started");
@@ -190,6 +191,24 @@ impl ExpectedState {
             }
         }
         Ok(())
+    }
+}
+
+/// Checks that the stored commit index covers all membership changes in the WAL but the last, as
+/// etcd takes for granted.
+fn check_commit_index(disk: &MemDisk) -> Result<(), String> {
+    // A start reports a WAL that is missing or cannot be read.
+    let Some(from) = wal::valid_snapshots(disk, wal_dir()).ok().and_then(|mut all| all.pop())
+    else {
+        return Ok(());
+    };
+    let Ok((replay, _)) = wal::read_until_damage(disk, wal_dir(), from.index) else {
+        return Ok(());
+    };
+    let uncommitted = replay.entries.iter().filter(|entry| entry.index > replay.hard_state.commit);
+    match uncommitted.filter(|entry| entry.entry_type.is_conf_change()).count() {
+        0 | 1 => Ok(()),
+        count => Err(format!("the WAL has {count} membership changes without their commit index")),
     }
 }
 

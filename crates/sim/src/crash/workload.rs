@@ -118,6 +118,10 @@ pub const WORKLOADS: &[Workload] = &[
     Workload { target: Target::Follower, ..single_member("follower", &[
         S::Puts(6), S::Elect, S::Puts(4), S::Kill, S::Puts(3), S::Elect, S::Puts(3), S::Wait, S::Pass(100),
     ]) },
+    Workload { target: Target::Learner, snapshot_count: Some(10_000), ..single_member("catches-up-with-changes", &[
+        S::Attach, S::Puts(2), S::Wait, S::Detach, S::Update, S::Update, S::LargePuts(1), S::Update, S::LargePuts(1),
+        S::Wait, S::Attach, S::Wait, S::Pass(100),
+    ]) },
     Workload { target: Target::Learner, snapshot_count: Some(4), ..single_member("joins-by-snapshot", &[
         S::Puts(12), S::Wait, S::Attach, S::Puts(4), S::Wait, S::Pass(300),
     ]) },

@@ -79,6 +79,8 @@ impl Process {
             }
             Effect::Send(message) => {
                 observer.on_send(self.id, &message);
+                observer
+                    .check_campaign(&message, self.replica.applied().max(self.snapshot_index()));
                 out.push(Output::Send(message));
             }
             Effect::Probe(to) => out.push(Output::Probe(to)),

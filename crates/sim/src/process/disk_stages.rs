@@ -8,8 +8,8 @@ use backend::DefragProgress;
 use platform::{Disk as _, MemDisk};
 use raft::Message;
 use replica::{
-    DiskProgress, DiskWriter, Event, Installed, LogWriter, Preallocation, PurgeOptions,
-    install_database,
+    DiskInput, DiskProgress, DiskWriter, Event, Installed, LogWriter, Persist, Preallocation,
+    PurgeOptions, install_database,
 };
 
 use super::boot::files_on;
@@ -88,8 +88,16 @@ impl Process {
         self.log.snapshot_index()
     }
 
+    /// The appends that wait for the disk stage.
+    pub(crate) fn queued_writes(&self) -> impl Iterator<Item = &Persist> {
+        self.disk_queue.iter().filter_map(|input| match input {
+            DiskInput::Persist(persist) => Some(persist),
+            DiskInput::SaveSnapshot(_) | DiskInput::Retain(_) => None,
+        })
+    }
+
     /// The indexes of the databases that it has received with snapshots, and still has.
-    pub(crate) fn received_databases(&self) -> Vec<u64> {
+    fn received_databases(&self) -> Vec<u64> {
         let names = self.disk.list(&self.wal_dir.with_file_name("snap"));
         let index = |name: &String| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
         names.expect("the folder can be listed").iter().filter_map(index).collect()

@@ -76,6 +76,8 @@ pub struct Node {
     pub loses_power_on_disk_error: bool,
     /// Whether the process is killed at the next error of its disk.
     pub is_killed_on_disk_error: bool,
+    /// Whether the power fails during its next write of a membership change or a snapshot.
+    pub(crate) is_tear_due: bool,
     /// The speed of its clock; a million is exact.
     pub clock_rate_ppm: u64,
     /// When that was last changed, and what the clock said then.
@@ -136,6 +138,7 @@ impl Node {
             stalled_stage: None,
             loses_power_on_disk_error: false,
             is_killed_on_disk_error: false,
+            is_tear_due: false,
             clock_rate_ppm: 1_000_000,
             clock_origin: ClockOrigin::default(),
             disk_slowdown: 1,

@@ -76,6 +76,9 @@ impl World {
             self.stages_resume_at = self.stages_resume_at.max(self.now + wait);
             return self.after(wait, Action::Run { node, incarnation, stage });
         }
+        if stage == Stage::Disk && self.maybe_tear(node) {
+            return;
+        }
         let mut work = None;
         if stage == Stage::Apply {
             work = self.nodes[node].apply_delay.work.take();

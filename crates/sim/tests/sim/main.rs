@@ -10,6 +10,7 @@ mod operator_errors;
 mod seeds;
 mod space;
 mod standby;
+mod tears;
 
 use sim::features::Features;
 use sim::run::Options;

@@ -1,0 +1,18 @@
+//! A member whose power fails while it catches up with membership changes or a snapshot.
+
+use std::collections::BTreeSet;
+
+use sim::tears::{EVENTS, Scenario};
+
+#[test]
+fn a_cluster_survives_torn_membership_changes_and_snapshots() {
+    let mut events = BTreeSet::new();
+    for seed in 1..=3 {
+        for scenario in [Scenario::Changes, Scenario::Snapshots] {
+            let report = scenario.run(seed, &crate::options_with("none"));
+            assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
+            events.extend(report.counts.into_keys());
+        }
+    }
+    assert!(EVENTS.iter().all(|event| events.contains(event)), "{events:?}");
+}
