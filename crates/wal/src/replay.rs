@@ -410,7 +410,7 @@ pub fn visit_entries<D: Disk>(
 /// # Errors
 /// If the disk fails or the WAL is corrupted other than by a torn tail.
 pub fn valid_snapshots<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
-    Ok(recorded_snapshots(disk, dir)?.valid())
+    Ok(recorded_snapshots(disk, dir, &names::newest_segments(disk, dir)?)?.valid())
 }
 
 /// A snapshot record, which may not be committed.
@@ -489,12 +489,13 @@ impl RecordedSnapshots {
     }
 }
 
-/// Returns all snapshot records of a WAL.
+/// Returns the snapshot records in these segments of a WAL.
 pub(crate) fn recorded_snapshots<D: Disk>(
     disk: &D,
     dir: &Path,
+    segments: &[SegmentName],
 ) -> Result<RecordedSnapshots, Error> {
-    let files = open_files(disk, dir, &names::newest_segments(disk, dir)?)?;
+    let files = open_files(disk, dir, segments)?;
     let mut decoder = Decoder::new(dir, sources(&files));
     let mut snapshots = RecordedSnapshots::default();
     while let Next::Record(kind, data) = decoder.next()? {

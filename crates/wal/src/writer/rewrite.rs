@@ -21,7 +21,13 @@ impl<D: Disk> Wal<D> {
     pub fn remove_uncommitted_snapshots(&mut self) -> Result<(), Error> {
         self.poison_on_error(|wal| {
             wal.flush()?;
-            let snapshots = replay::recorded_snapshots(&wal.disk, &wal.dir)?.all;
+            // If the older segments cannot be read, no reader will find a record in them either.
+            let read =
+                |segments: Vec<_>| replay::recorded_snapshots(&wal.disk, &wal.dir, &segments);
+            let snapshots = names::newest_segments(&wal.disk, &wal.dir)
+                .and_then(read)
+                .or_else(|_| read(names::segments_from(&wal.disk, &wal.dir, wal.snapshot_index)?))?
+                .all;
             if snapshots.iter().all(|snapshot| snapshot.record.index <= wal.snapshot_index) {
                 return Ok(());
             }
