@@ -36,9 +36,17 @@ pub(crate) struct LogCache {
     /// The sum over `eviction_groups`.
     bytes: usize,
     bytes_max: usize,
+    committed: LogPosition,
     term_start: TermStart,
     /// What has been read for each follower; `None` while a lookup is in flight.
     wal_chunks: BTreeMap<u64, Option<Excerpt>>,
+}
+
+/// A committed entry, and the bytes of all that were committed up to it since startup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LogPosition {
+    pub(crate) index: u64,
+    pub(crate) bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +67,7 @@ impl LogCache {
             eviction_groups: VecDeque::new(),
             bytes: 0,
             bytes_max,
+            committed: LogPosition::default(),
             term_start: TermStart::default(),
             wal_chunks: BTreeMap::new(),
         }
@@ -117,6 +126,8 @@ impl LogCache {
             }
             let bytes = size_of::<Entry>() + entry.data.len();
             self.bytes += bytes;
+            self.committed =
+                LogPosition { index: entry.index, bytes: self.committed.bytes + bytes as u64 };
             match self.eviction_groups.back_mut() {
                 Some(group) if group.bytes < self.bytes_max / EVICTION_GROUPS => {
                     *group = EvictionGroup { last_index: entry.index, bytes: group.bytes + bytes };
@@ -126,6 +137,16 @@ impl LogCache {
                 }
             }
         }
+    }
+
+    /// The last entry that [`LogCache::commit`] has counted.
+    pub(crate) fn committed(&self) -> LogPosition {
+        self.committed
+    }
+
+    /// The index of the first entry that is not evicted.
+    pub(crate) fn first_in_memory(&self) -> u64 {
+        self.in_memory.first_index()
     }
 
     /// Evicts entries up to index `applied`, as far as the limit requires.

@@ -117,6 +117,9 @@ pub enum Event {
         /// Whether the receiver got it.
         status: raft::SnapshotStatus,
     },
+    /// The size of the database in bytes, which is what another snapshot would cost. It should come
+    /// before each [`Event::Tick`].
+    DatabaseSize(u64),
     /// An operator asks to transfer the leadership to this member, if possible.
     TransferLeader(u64),
     /// This member is short of disk space, and these voters have more. It transfers leadership to

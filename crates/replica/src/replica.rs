@@ -29,7 +29,7 @@ use crate::held_appends::HeldAppends;
 use crate::leases::Leases;
 use crate::links::Links;
 use crate::log_cache::LogCache;
-use crate::message::{Effect, Event, Proposal};
+use crate::message::{ConfProposal, Effect, Event, Proposal};
 use crate::reads::Reads;
 use crate::retention::{Receivers, Retention};
 use crate::wal_writes::PendingWalWrites;
@@ -60,9 +60,9 @@ pub struct Replica {
     pending_proposals: VecDeque<Proposal>,
     /// Membership changes that Raft has not accepted yet, with the number of ticks that they may
     /// still wait.
-    pending_conf_changes: VecDeque<(u32, raft::ConfChange)>,
-    /// A follower's membership change that this leader is too new to accept.
-    deferred_conf_change: Option<Box<Message>>,
+    pending_conf_changes: VecDeque<(u32, ConfProposal)>,
+    /// A follower's membership change that waits for this leader's apply, with its ticks.
+    deferred_conf_change: Option<(u32, Box<Message>)>,
     /// The ticks for which membership changes may still wait until the new leader's first entry is
     /// applied.
     first_apply_ticks: u32,
@@ -240,7 +240,8 @@ impl Replica {
                 }
                 if message.msg_type == MessageType::Prop && self.should_defer_conf_change(&message)
                 {
-                    self.deferred_conf_change = Some(Box::new(message));
+                    self.deferred_conf_change =
+                        Some((self.options.change_ticks, Box::new(message)));
                     return;
                 }
                 // Raft rejects other invalid messages, without any effect.
@@ -264,6 +265,7 @@ impl Replica {
             }
             Event::Probed { to, outcome } => self.handle_probed(to, outcome, out),
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
+            Event::DatabaseSize(bytes) => self.receivers.set_database_bytes(bytes),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
             Event::ShortOfSpace(successors) => {
                 let reason = self.detect_low_space(successors);
@@ -306,10 +308,12 @@ impl Replica {
         if let Some(backlog) = &mut self.backlog {
             backlog.tick();
         }
-        self.pending_conf_changes.retain_mut(|(ticks, _)| {
+        let count_down = |ticks: &mut u32| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
-        });
+        };
+        self.pending_conf_changes.retain_mut(|(ticks, _)| count_down(ticks));
+        self.deferred_conf_change.take_if(|(ticks, _)| !count_down(ticks));
         if self.is_leader() || self.may_campaign() {
             self.node.tick();
         } else {
@@ -329,7 +333,7 @@ impl Replica {
             Some(backlog) if self.pending_proposals.is_empty() => backlog.end_iteration(),
             Some(_) => self.propose_within_backlog(out),
         }
-        self.propose_pending_conf_changes();
+        self.propose_pending_conf_changes(out);
         self.issue_reads(out);
         while self.node.has_ready() {
             let ready = self.node.ready();
@@ -476,7 +480,7 @@ impl Replica {
             .drain(..)
             .map(|proposal| proposal.id)
             .filter(|id| *id != FORWARDED_PROPOSAL_ID);
-        let changes = self.pending_conf_changes.drain(..).map(|(_, change)| change.id);
+        let changes = self.pending_conf_changes.drain(..).map(|(_, proposal)| proposal.change.id);
         reject(pending.chain(changes).collect(), api::Error::Stopped, out);
         self.transfer_leadership(&mut [Some(Reason::Stopping)], out);
     }

@@ -131,6 +131,9 @@ impl Replica {
     /// Reports what the receivers of snapshots need from the WAL, if that has changed.
     pub(super) fn update_retention(&mut self, elapsed: Duration, out: &mut Vec<Effect>) {
         self.receivers.update(&self.node, self.options.catchup_entries, elapsed);
+        if let Some(index) = self.receivers.give_up_outpaced(&self.node) {
+            self.node.storage_mut().compact(index);
+        }
         let retention = self.receivers.retention();
         if retention != self.retention {
             self.retention = retention.clone();

@@ -29,17 +29,17 @@ impl Replica {
     }
 
     /// Handles a membership change. Like other proposals, it waits for a leader. A promotion does
-    /// not wait, because only the leader knows whether the learner is ready.
+    /// not, because only the leader knows whether the learner is ready.
     pub(super) fn propose_conf_change(&mut self, proposal: ConfProposal, out: &mut Vec<Effect>) {
         let id = proposal.change.id;
         let rejection = if self.is_stopping {
             Some(api::Error::Stopped)
-        } else if proposal.needs_ready_learner {
+        } else if proposal.needs_ready_learner && !self.awaits_committed_change() {
             self.promote(&proposal.change)
         } else if self.pending_conf_changes.len() >= PENDING_CONF_CHANGES_MAX {
             Some(api::Error::TooManyRequests)
         } else {
-            self.pending_conf_changes.push_back((self.options.change_ticks, proposal.change));
+            self.pending_conf_changes.push_back((self.options.change_ticks, proposal));
             None
         };
         if let Some(rejection) = rejection {
@@ -62,25 +62,28 @@ impl Replica {
         }
     }
 
-    /// Proposes the waiting membership changes. A leader rejects them until it has applied the
-    /// entries that were in its log when it was elected.
-    pub(super) fn propose_pending_conf_changes(&mut self) {
-        if self.pending_conf_changes.is_empty() && self.deferred_conf_change.is_none() {
+    /// Proposes the waiting membership changes, unless Raft would drop them only because apply is
+    /// behind.
+    pub(super) fn propose_pending_conf_changes(&mut self, out: &mut Vec<Effect>) {
+        if (self.pending_conf_changes.is_empty() && self.deferred_conf_change.is_none())
+            || self.leadership.leader.is_none()
+            || self.awaits_first_apply()
+            || self.awaits_committed_change()
+        {
             return;
         }
-        let awaits_first_apply = self.awaits_first_apply();
-        if !self.is_leader() {
-            self.deferred_conf_change = None;
-        } else if !awaits_first_apply && let Some(message) = self.deferred_conf_change.take() {
-            // If Raft rejects it, the client's request times out.
-            let _ = self.node.step(*message);
+        if let Some((_, message)) = self.deferred_conf_change.take() {
+            // A former leader forwards it. If Raft rejects it, the client's request times out.
+            let _ = self.node.step(Message { from: self.options.id, ..*message });
         }
-        while let Some((_, change)) = self.pending_conf_changes.front()
-            && self.leadership.leader.is_some()
-            && !awaits_first_apply
-            && self.node.propose_conf_change(change).is_ok()
-        {
-            self.pending_conf_changes.pop_front();
+        while let Some((ticks, proposal)) = self.pending_conf_changes.pop_front() {
+            if proposal.needs_ready_learner {
+                if let Some(rejection) = self.promote(&proposal.change) {
+                    reject(vec![proposal.change.id], rejection, out);
+                }
+            } else if self.node.propose_conf_change(&proposal.change).is_err() {
+                return self.pending_conf_changes.push_front((ticks, proposal));
+            }
         }
     }
 
@@ -92,19 +95,32 @@ impl Replica {
         self.first_apply_ticks > 0 && applied_term != Some(self.leadership.term)
     }
 
-    /// Whether Raft would drop a forwarded membership change only because this leader is new. One
-    /// that follows an unapplied change is still dropped, since its sender may have checked it
-    /// against the earlier members.
-    // DIFF(etcd): in etcd, a change times out if it reaches a new leader that has not yet applied
-    // its log.
+    /// Whether this member leads, and has yet to apply a membership change that is committed. A
+    /// follower may have applied and acknowledged it already, so its client can send the next one.
+    fn awaits_committed_change(&self) -> bool {
+        self.is_leader() && self.unapplied_change().is_some_and(|at| at <= self.logged_commit())
+    }
+
+    /// The index of the last membership change in the log, if Raft does not know it as applied.
+    fn unapplied_change(&self) -> Option<u64> {
+        let first = self.node.storage().first_in_memory().max(self.node.basic_status().applied + 1);
+        let entries = self.entries_from(first);
+        entries.iter().rfind(|entry| entry.entry_type.is_conf_change()).map(|entry| entry.index)
+    }
+
+    /// Whether Raft would drop a forwarded membership change only because this leader's apply is
+    /// behind. One that follows an uncommitted change is still dropped, since its sender has
+    /// checked it against the earlier members.
+    // DIFF(etcd): in etcd, a change times out if it reaches a leader that has not yet applied the
+    // previous change, or the log with which it was elected.
     pub(super) fn should_defer_conf_change(&self, message: &Message) -> bool {
-        let is_change = |entry: &Entry| entry.entry_type.is_conf_change();
-        let first_unapplied = || self.node.storage().first_index().max(self.applied + 1);
-        matches!(&message.entries[..], [entry] if is_change(entry))
+        matches!(&message.entries[..], [entry] if entry.entry_type.is_conf_change())
             && self.deferred_conf_change.is_none()
             && self.is_leader()
-            && self.awaits_first_apply()
-            && !self.entries_from(first_unapplied()).iter().any(is_change)
+            && match self.unapplied_change() {
+                Some(index) => index <= self.logged_commit(),
+                None => self.awaits_first_apply(),
+            }
     }
 
     /// Why a learner must not be promoted, if so. It needs nine tenths of the leader's log, as in

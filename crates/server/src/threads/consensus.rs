@@ -219,6 +219,8 @@ impl<C: Clock> Consensus<C> {
                 // Ticks that were missed while the process was suspended are not made up for: the
                 // leader could not be heard in that time, so it must not count against the leader.
                 next_tick = Some((tick_at + self.tick).max(now));
+                let size = self.state.db_size.load(Ordering::Relaxed).cast_unsigned();
+                self.replica.handle(Event::DatabaseSize(size), &mut effects);
                 self.replica.handle(Event::Tick, &mut effects);
                 self.publish_connections();
                 self.link_prober.publish(&self.replica);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use apply::Input;
-use replica::{Effect, lazy};
+use replica::{Effect, Event, lazy};
 
 use super::{DiskInput, Exit, Leadership, Output, Process};
 use crate::observer::Observer;
@@ -37,6 +37,10 @@ impl Process {
         }
         for event in events {
             self.keep_alives.record(&event, now);
+            if matches!(event, Event::Tick) {
+                let size = self.applier.backend().size();
+                self.replica.handle(Event::DatabaseSize(size), &mut effects);
+            }
             self.replica.handle(event, &mut effects);
         }
         self.replica.check_pace(now, &mut effects);

@@ -1,10 +1,10 @@
-//! A follower's membership change that reaches a leader which has not applied the log of its
-//! predecessor.
+//! A membership change that reaches a leader which has not applied the previous change, or the log
+//! of its predecessor.
 
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use replica::{ConfProposal, Effect, Event, Replica};
 
-use super::{append, elect, from, member, persists, run, sent, step};
+use super::{append, elect, from, member, member_of, options, persists, run, sent, step};
 
 fn change(change_type: ConfChangeType) -> Entry {
     let data = ConfChange { change_type, node_id: 3, ..ConfChange::default() }.encode_to_vec();
@@ -55,18 +55,70 @@ fn each_kind_of_change_waits_until_the_leader_has_applied_its_log() {
 }
 
 #[test]
-fn a_change_does_not_wait_behind_another() {
+fn only_one_of_two_concurrent_changes_is_made() {
     let removal = || change(ConfChangeType::RemoveNode);
     let events = vec![forward(removal()), forward(removal()), applied()];
     assert_eq!(logged_changes(new_leader(Entry::default()), events), 1);
-    assert_eq!(logged_changes(new_leader(removal()), vec![forward(removal()), applied()]), 0);
+}
+
+/// A leader with the learner 4. It has a change at index 3 that it has not applied.
+fn changing_leader(is_committed: bool) -> Replica {
+    let stored = |id, index| Event::Peer(Message { index, ..from(id, MessageType::AppResp, 2) });
+    let mut leader = elect(member_of(options(1, 7), &[1, 2, 3], &[4]));
+    run(&mut leader, stored(2, 2));
+    run(&mut leader, Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None });
+    run(&mut leader, forward(change(ConfChangeType::UpdateNode)));
+    run(&mut leader, stored(4, 3));
+    if is_committed {
+        run(&mut leader, stored(2, 3));
+    }
+    leader
+}
+
+/// A follower's change, one of the leader's own clients, and a promotion.
+fn next_changes() -> [Event; 3] {
+    let local = |change_type, needs_ready_learner| {
+        let change = ConfChange { change_type, node_id: 4, ..ConfChange::default() };
+        Event::ProposeConfChange(ConfProposal { change, needs_ready_learner })
+    };
+    [
+        forward(change(ConfChangeType::RemoveNode)),
+        local(ConfChangeType::RemoveNode, false),
+        local(ConfChangeType::AddNode, true),
+    ]
 }
 
 #[test]
-fn a_waiting_change_ends_with_the_leadership() {
-    let successor = Event::Peer(from(2, MessageType::Heartbeat, 3));
-    let events = vec![forward(change(ConfChangeType::RemoveNode)), successor, applied()];
-    assert_eq!(logged_changes(new_leader(Entry::default()), events), 0);
+fn a_change_waits_behind_a_committed_one_for_as_long_as_its_client() {
+    let limit = options(1, 7).change_ticks;
+    for (is_committed, ticks, expected) in
+        [(true, 0, 1), (true, limit - 1, 1), (true, limit, 0), (false, 0, 0)]
+    {
+        for (kind, event) in next_changes().into_iter().enumerate() {
+            let mut leader = changing_leader(is_committed);
+            run(&mut leader, event);
+            wait(&mut leader, ticks);
+            let events = if is_committed { vec![applied()] } else { Vec::new() };
+            assert_eq!(logged_changes(leader, events), expected, "{is_committed} {ticks} {kind}");
+        }
+    }
+    let removal = || change(ConfChangeType::RemoveNode);
+    assert_eq!(logged_changes(new_leader(removal()), vec![forward(removal()), applied()]), 1);
+}
+
+#[test]
+fn a_waiting_change_goes_to_the_next_leader_unless_it_is_a_promotion() {
+    for (event, expected) in next_changes().into_iter().zip([1, 1, 0]) {
+        let mut leader = changing_leader(true);
+        run(&mut leader, event);
+        let mut effects = Vec::new();
+        for _ in 0..20 {
+            effects.extend(run(&mut leader, Event::Peer(from(2, MessageType::Heartbeat, 3))));
+            effects.extend(run(&mut leader, Event::Tick));
+        }
+        let forwarded = sent(&effects).into_iter().filter(|sent| *sent == (MessageType::Prop, 2));
+        assert_eq!(forwarded.count(), expected);
+    }
 }
 
 /// Lets ticks pass in which member 2 responds to the leader. No change may enter the log meanwhile.

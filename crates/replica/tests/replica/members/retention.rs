@@ -255,3 +255,115 @@ fn only_the_receiver_that_does_not_fit_is_given_up() {
     assert_eq!(leader.purge(Some(20 * SEGMENT_BYTES)), [3]);
     assert!(leader.has_in_wal(43) && !leader.has_in_wal(42));
 }
+
+const MEGABYTE: u64 = 1 << 20;
+
+/// A leader that writes a megabyte at a time to member 3 over a slow link. It has no WAL.
+struct SlowLink {
+    replica: Replica,
+    value: Bytes,
+    last: u64,
+    /// The last entry that member 3 has.
+    received: u64,
+    /// The index of the snapshot that is on its way, and the ticks until it is installed.
+    transfer: Option<(u64, u64)>,
+    snapshots_sent: usize,
+}
+
+impl SlowLink {
+    const DATABASE_MEGABYTES: u64 = 10;
+
+    fn new() -> Self {
+        let options = Options { log_bytes: None, cache_bytes: usize::MAX, ..options(1, 7) };
+        let mut link = Self {
+            replica: elect(member_with(Options { inflight_messages_max: 2, ..options })),
+            value: vec![1; MEGABYTE as usize].into(),
+            last: 2,
+            received: 0,
+            transfer: None,
+            snapshots_sent: 0,
+        };
+        (0..10).for_each(|_| link.write());
+        run(&mut link.replica, snapshot_at(link.last));
+        link
+    }
+
+    fn write(&mut self) {
+        self.last += 1;
+        run(&mut self.replica, Event::ProposeAsLeader { term: 2, data: vec![self.value.clone()] });
+        let stored = Message { index: self.last, ..from(2, MessageType::AppResp, 2) };
+        run(&mut self.replica, Event::Peer(stored));
+        let applied = Event::Applied { index: self.last, conf_changes: Vec::new(), snapshot: None };
+        run(&mut self.replica, applied);
+    }
+
+    /// Lets a tick pass in which `writes` entries are committed. Member 3 fetches up to `fetches`,
+    /// and takes `snapshot_ticks` for a snapshot.
+    fn tick(&mut self, writes: u64, fetches: u64, snapshot_ticks: u64) {
+        (0..writes).for_each(|_| self.write());
+        let mut events = vec![
+            Event::DatabaseSize(Self::DATABASE_MEGABYTES * MEGABYTE),
+            Event::Tick,
+            Event::Peer(from(2, MessageType::HeartbeatResp, 2)),
+            Event::Peer(from(3, MessageType::HeartbeatResp, 2)),
+        ];
+        let acknowledge =
+            |index| Event::Peer(Message { index, ..from(3, MessageType::AppResp, 2) });
+        match self.transfer.take() {
+            Some((index, 0)) => {
+                self.received = index;
+                events.push(Event::SnapshotSent { to: 3, status: SnapshotStatus::Finish });
+                events.push(acknowledge(index));
+            }
+            Some((index, ticks)) => self.transfer = Some((index, ticks - 1)),
+            None => {}
+        }
+        events.into_iter().for_each(|event| self.handle(event, snapshot_ticks));
+        for _ in 0..fetches {
+            if self.transfer.is_none() && (1..self.last).contains(&self.received) {
+                self.received += 1;
+                self.handle(acknowledge(self.received), snapshot_ticks);
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event, snapshot_ticks: u64) {
+        let effects = run(&mut self.replica, event);
+        if effects.iter().any(|effect| matches!(effect, Effect::SendSnapshot(_))) {
+            self.snapshots_sent += 1;
+            self.transfer = Some((self.last, snapshot_ticks));
+        }
+    }
+}
+
+#[test]
+fn a_receiver_gets_another_snapshot_only_instead_of_a_much_larger_replay() {
+    // The megabytes that are written during the first snapshot, and the snapshots.
+    for (burst, expected) in [(0, 1), (15, 1), (20, 1), (30, 2), (500, 2)] {
+        let mut link = SlowLink::new();
+        (0..2).for_each(|_| link.tick(0, 1, burst));
+        (0..burst).for_each(|_| link.tick(1, 1, 5));
+        (0..30).for_each(|_| link.tick(0, 1, 5));
+        assert_eq!((link.snapshots_sent, link.received), (expected, link.last), "{burst}");
+    }
+}
+
+#[test]
+fn a_receiver_catches_up_under_steady_writes_however_long_its_snapshots_take() {
+    for snapshot_ticks in [1, 10, 100] {
+        let mut link = SlowLink::new();
+        (0..6 * snapshot_ticks + 20).for_each(|_| link.tick(2, 3, snapshot_ticks));
+        assert_eq!(link.received, link.last, "{snapshot_ticks}");
+        assert!(link.snapshots_sent <= 2, "{snapshot_ticks}: {}", link.snapshots_sent);
+    }
+}
+
+#[test]
+fn a_receiver_is_soon_current_after_a_burst_of_any_length() {
+    for burst_ticks in [10, 25, 40, 200] {
+        let mut link = SlowLink::new();
+        (0..burst_ticks).for_each(|_| link.tick(5, 1, 10));
+        (0..40).for_each(|_| link.tick(0, 1, 10));
+        assert_eq!(link.received, link.last, "{burst_ticks}");
+    }
+}
