@@ -179,6 +179,7 @@ impl Caller {
             send_bytes_max: config.send_bytes_max,
             receive_bytes_max: config.receive_bytes_max,
             paces_responses: config.paces_responses,
+            accepts_outdated: config.accepts_outdated,
         };
         let balancer = Balancer::new(endpoints, options, security.clone(), config.reconnect_wait)?;
         Ok(Self { balancer, config, identity, security, last_connect_error })

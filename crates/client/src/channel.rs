@@ -49,6 +49,7 @@ pub(crate) struct ConnectionOptions {
     pub(crate) send_bytes_max: usize,
     pub(crate) receive_bytes_max: usize,
     pub(crate) paces_responses: bool,
+    pub(crate) accepts_outdated: bool,
 }
 
 /// How an RPC failed.
@@ -250,7 +251,7 @@ impl Channel {
         kind: Kind,
         queue_initial: impl Fn(&mut Connection, CallId),
     ) -> Result<Call, Failure> {
-        let fields = Fields::new(metadata)?;
+        let fields = Fields::new(metadata, self.options.accepts_outdated)?;
         let length_max =
             self.options.receive_bytes_max.min(metadata.receive_bytes_max.unwrap_or(usize::MAX));
         let id = loop {

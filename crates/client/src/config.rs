@@ -75,6 +75,7 @@ pub struct Config {
     pub(crate) send_bytes_max: usize,
     pub(crate) receive_bytes_max: usize,
     pub(crate) paces_responses: bool,
+    pub(crate) accepts_outdated: bool,
     pub(crate) auto_sync_interval: Option<Duration>,
     pub(crate) reject_old_cluster: bool,
     pub(crate) attempts_max: u32,
@@ -101,6 +102,7 @@ impl Config {
             send_bytes_max: SEND_BYTES_MAX,
             receive_bytes_max: RECEIVE_BYTES_MAX,
             paces_responses: false,
+            accepts_outdated: false,
             auto_sync_interval: None,
             reject_old_cluster: false,
             attempts_max: ATTEMPTS_MAX,
@@ -217,6 +219,14 @@ impl Config {
     #[must_use]
     pub fn pace_responses(mut self) -> Self {
         self.paces_responses = true;
+        self
+    }
+
+    /// Reads also from members of a cluster from which another has taken over.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accept_outdated(mut self) -> Self {
+        self.accepts_outdated = true;
         self
     }
 

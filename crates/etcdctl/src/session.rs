@@ -222,6 +222,13 @@ impl Session {
         Ok(self.connect(&[endpoint.to_owned()])?.with_timeout(self.timeout()))
     }
 
+    /// Like [`Self::client_at`], but it also reads from a member that a failover has fenced.
+    pub(crate) fn outdated_client_at(&self, endpoint: &str) -> Result<Client, Exit> {
+        let mut connector = self.connector_for(endpoint)?;
+        connector.config = connector.config.accept_outdated();
+        Ok(self.connect_with(connector)?.with_timeout(self.timeout()))
+    }
+
     /// Like [`Self::client_at`], without credentials.
     pub(crate) fn anonymous_client_at(&self, endpoint: &str) -> Result<Client, Exit> {
         let access = SecurityConfig { credentials: Credentials::Anonymous, ..self.access.clone() };
@@ -240,7 +247,10 @@ impl Session {
         access: &SecurityConfig,
     ) -> Result<Client, Exit> {
         access.check()?;
-        let connector = self.connector(endpoints, access);
+        self.connect_with(self.connector(endpoints, access))
+    }
+
+    fn connect_with(&self, connector: Connector) -> Result<Client, Exit> {
         self.wait(self.open_client(connector))
             .map_err(|error| Exit::new(BAD_CONNECTION, self.take_timeout_reason(error)))
     }

@@ -22,6 +22,7 @@ pub enum Name {
     Token,
     Authorization,
     HasLeader,
+    AcceptOutdated,
     ClientApiVersion,
     /// Any other name; its text is stored separately.
     Other,
@@ -49,6 +50,7 @@ impl Name {
             b"token" => Self::Token,
             b"authorization" => Self::Authorization,
             b"hasleader" => Self::HasLeader,
+            b"accept-outdated" => Self::AcceptOutdated,
             b"client-api-version" => Self::ClientApiVersion,
             _ => Self::Other,
         }
@@ -75,6 +77,7 @@ impl Name {
             Self::Token => "token",
             Self::Authorization => "authorization",
             Self::HasLeader => "hasleader",
+            Self::AcceptOutdated => "accept-outdated",
             Self::ClientApiVersion => "client-api-version",
             Self::Other => "",
         }

@@ -40,6 +40,8 @@ pub(crate) struct CallInfo {
     pub(crate) deadline: Option<Instant>,
     /// Whether the client wants the stream to end when there is no leader.
     pub(crate) requires_leader: bool,
+    /// See [`Head::accepts_outdated`].
+    pub(crate) accepts_outdated: bool,
     /// Whether the connection had capacity only for a small response. A range that turns out large
     /// is then deferred.
     pub(crate) is_congested: bool,
@@ -77,6 +79,7 @@ impl CallInfo {
             // the process was paused since.
             deadline: head.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             requires_leader: head.requires_leader,
+            accepts_outdated: head.accepts_outdated,
             is_congested: false,
             allow_pinning: true,
             measurement: Measurement::NotBegun,

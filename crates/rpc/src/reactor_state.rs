@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::call::CallInfo;
 use crate::call::users::Users;
-use crate::member::standby::denied;
+use crate::member::standby::{denied, reads_outdated};
 use crate::message::Frame;
 use crate::observe::Observer;
 use crate::task::Tasks;
@@ -150,7 +150,10 @@ impl ReactorState {
         if call.is_expired(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
         }
-        if self.is_fenced && Requirement::of(call.rpc, false) != Requirement::Nothing {
+        if self.is_fenced
+            && Requirement::of(call.rpc, false) != Requirement::Nothing
+            && !reads_outdated(call)
+        {
             return Some(denied(Denial::Superseded));
         }
         let needs_leader = call.requires_leader && !call.is_unary();

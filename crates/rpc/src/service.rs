@@ -59,7 +59,7 @@ pub(crate) fn dispatch(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    if standby::must_catch_up(reactor, call.rpc, request)? {
+    if standby::must_catch_up(reactor, call, request)? {
         return submit::read_request(reactor, call, request, ReadOp::Retry);
     }
     if reactor.users.is_enabled()

@@ -28,7 +28,7 @@ use crate::rng::Rng;
 use crate::world::World;
 
 /// The events that must occur at least once across many seeds.
-pub const EVENTS: [&str; 27] = [
+pub const EVENTS: [&str; 28] = [
     "completed switchover",
     "interrupted switchover",
     "switchover blocked",
@@ -53,6 +53,7 @@ pub const EVENTS: [&str; 27] = [
     "request served by a standby",
     "request rejected by a standby",
     "member fenced",
+    "request rejected by an old voter",
     "leader forgotten",
     "served beside a full standby",
     "served beside a full standby that is down",

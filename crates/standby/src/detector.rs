@@ -18,7 +18,7 @@ use known_bugs::known_bug;
 use raft::{Message, MessageType};
 use replica::TimeLimits;
 
-use crate::succession::Successor;
+use crate::succession::{Sightings, Successor};
 use crate::{Announcement, KnownSuccessor};
 
 /// The interval between two rounds with `--standby`.
@@ -99,8 +99,7 @@ struct PollRound {
     is_urgent: bool,
     queried_urls: BTreeSet<String>,
     pending_requests: usize,
-    /// The URLs at which a member of this cluster has responded.
-    same_cluster_urls: BTreeSet<String>,
+    sightings: Sightings,
     successor: Option<Successor>,
     voter_report: Option<SuccessorReport>,
 }
@@ -197,8 +196,9 @@ impl FailoverDetector {
         Some(KnownSuccessor { cluster_id: self.successor_id()?, peer_urls })
     }
 
-    /// Whether the member is fenced: it must serve no client, because clients of a successor may
-    /// have its address. Other voters only warn, since the failover may have been a drill.
+    /// Whether the member is fenced: it must serve no client, because its data may be outdated and
+    /// its writes would be lost. In the successor's site, clients may have its address at any time.
+    /// Other voters go on while the failover can still be abandoned.
     #[must_use]
     pub fn is_superseded(&self, local_cluster: &Cluster) -> bool {
         let is_of_local_site = |successor: &Successor| {
@@ -208,7 +208,9 @@ impl FailoverDetector {
                 || successor.has_peer_url_of(local_cluster)
                 || (self.is_in_switchover(local_cluster) && successor.urls().any(is_staying))
         };
-        self.successor.as_ref().is_some_and(is_of_local_site)
+        let fences =
+            |successor: &Successor| successor.may_have_served() || is_of_local_site(successor);
+        self.successor.as_ref().is_some_and(fences)
             || self.voter_report.as_ref().is_some_and(|voter_report| {
                 self.trusts_voter_report(local_cluster, &voter_report.url)
             })
@@ -278,8 +280,15 @@ impl FailoverDetector {
         }
         let is_urgent = is_first_round || self.is_holding();
         self.rounds_started += 1;
-        self.round =
-            Some(PollRound { started_at: now, is_local_listed, is_urgent, ..PollRound::default() });
+        let connected = local_cluster.members().filter(|member| is_connected(member.id));
+        let connected_urls = connected.flat_map(|member| member.peer_urls.clone()).collect();
+        self.round = Some(PollRound {
+            started_at: now,
+            is_local_listed,
+            is_urgent,
+            sightings: Sightings { connected_urls, ..Sightings::default() },
+            ..PollRound::default()
+        });
 
         let successor_urls = self.successor.iter().flat_map(Successor::urls);
         let successor_urls: Vec<String> = successor_urls
@@ -342,7 +351,7 @@ impl FailoverDetector {
                 {
                     round.voter_report = Some(SuccessorReport { url: url.clone(), successor_id });
                 }
-                round.same_cluster_urls.insert(url);
+                round.sightings.local_urls.insert(url);
                 for member in cluster.members() {
                     if local_cluster
                         .member(member.id)
@@ -357,7 +366,9 @@ impl FailoverDetector {
                     Successor::recognize(local_cluster, &cluster, &url, self.successor.as_ref());
                 if let Some(detected) = detected {
                     // Clients do not wait for the end of the round.
-                    self.successor.get_or_insert_with(|| detected.clone());
+                    round.sightings.other_ids.insert(url, cluster.id());
+                    let successor = self.successor.get_or_insert_with(|| detected.clone());
+                    successor.weigh(local_cluster, &round.sightings, false);
                     if round
                         .successor
                         .as_ref()
@@ -423,7 +434,7 @@ impl FailoverDetector {
             self.leader_gate = LeaderGate::Open { term: None, at: now };
         }
         let is_only_unreachable = |voter_report: &SuccessorReport| {
-            !round.same_cluster_urls.contains(&voter_report.url)
+            !round.sightings.local_urls.contains(&voter_report.url)
                 && local_cluster.voters().any(|voter| voter.peer_urls.contains(&voter_report.url))
         };
         let earlier_report = self.voter_report.take().filter(is_only_unreachable);
@@ -432,15 +443,18 @@ impl FailoverDetector {
             .or(earlier_report)
             .filter(|report| self.trusts_voter_report(local_cluster, &report.url));
 
-        // For a member that only warns, it is enough that an operator has removed those that have
-        // left.
+        // For a member that is not fenced, it is enough that an operator has removed those that
+        // have left.
         let is_unfenced = !self.is_superseded(local_cluster);
         let is_obsolete = |stored: &Successor| {
-            stored.is_undone(local_cluster, &round.same_cluster_urls)
+            stored.is_undone(local_cluster, &round.sightings.local_urls)
                 || (is_unfenced && !stored.has_member_of(local_cluster))
         };
         let earlier_successor = self.successor.take().filter(|stored| !is_obsolete(stored));
         self.successor = round.successor.or(earlier_successor);
+        if let Some(successor) = &mut self.successor {
+            successor.weigh(local_cluster, &round.sightings, true);
+        }
     }
 
     /// Whether this member stops serving if the voter at this URL knows of a successor.

@@ -79,6 +79,13 @@ impl Requirement {
     }
 }
 
+/// Whether a member that a failover has fenced serves this method to a client that asks for its
+/// outdated data, as `etcdctl standby lost` does. None of them changes the store.
+#[must_use]
+pub fn reads_outdated_data(rpc: Rpc) -> bool {
+    matches!(rpc, Rpc::Authenticate | Rpc::ClusterMemberList | Rpc::KvRange | Rpc::Watch)
+}
+
 /// How an RPC is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilterDecision {

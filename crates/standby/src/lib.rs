@@ -29,7 +29,7 @@ pub use cluster_status::{ClusterStatus, ProbeResponse};
 pub use concern::Concern;
 pub use detector::{DetectorLimits, FailoverDetector, MembersRequest, MembersResponse};
 pub use files::{Error, StandbyFiles};
-pub use filter::{Denial, FilterDecision, RequestFilter, Requirement};
+pub use filter::{Denial, FilterDecision, RequestFilter, Requirement, reads_outdated_data};
 pub use lag::Lag;
 pub use member_list::{Listing, MemberEntry};
 pub use rejection::FailoverRejection;

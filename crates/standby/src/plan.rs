@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use cluster::lineage::is_drill;
 use cluster::{Cluster, Member, hex, hex_id, parse_urls};
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,12 @@ impl Plan {
         let mut cluster = Cluster::from_members(self.cluster_id, members);
         cluster.set_ids(local, self.cluster_id);
         cluster
+    }
+
+    /// Whether the failover is a drill, which fences no member of the old cluster.
+    #[must_use]
+    pub fn is_drill(&self) -> bool {
+        is_drill(self.cluster_id)
     }
 
     /// The name of the source.

@@ -126,6 +126,16 @@ pub enum FailoverRejection {
         "{0} has its data from before the takeover, and can no longer follow it. Stop it, drop it from --endpoints, and name it in --without. Later add it anew with an empty data directory"
     )]
     Outdated(String),
+    /// The failover that has begun is a drill, and the command is not.
+    #[error(
+        "the takeover that has begun is a drill, so the first site goes on serving. Add --drill to complete it. If its cluster is to stay, keep the first site stopped"
+    )]
+    Drill,
+    /// The command is a drill, and the failover that has begun is not.
+    #[error(
+        "the takeover that has begun is no drill, so the first site stops serving when it learns of it. Drop --drill to complete it, or keep the sites apart until its members are stopped"
+    )]
+    NoDrill,
     /// The plan contradicts itself.
     #[error("the plan of the takeover is not valid. Use the etcdctl of this member's release")]
     Invalid,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::lineage::succeeds;
+use cluster::lineage::{is_drill, succeeds};
 use cluster::{Cluster, Member, hex_id, is_majority};
 use serde::{Deserialize, Serialize};
 
@@ -20,17 +20,48 @@ pub struct Successor {
     pub cluster_id: u64,
     /// The peer URLs of its voters, by their IDs. See also [`UNKNOWN_ID`].
     voters: BTreeMap<u64, Vec<String>>,
+    #[serde(default)]
+    majority: Majority,
+}
+
+/// Whether a successor has had a majority, and so may have acknowledged writes. A failover that was
+/// interrupted before that can be abandoned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Majority {
+    #[default]
+    Unknown,
+    /// Too many of its voters were still in the old cluster.
+    Lacking,
+    /// Nothing rules it out.
+    Possible,
+    /// A majority of its voters has responded for it.
+    Seen,
+}
+
+/// Where a round of failover detection has found the members of each cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Sightings {
+    /// The peer URLs at which a member of the local cluster has responded.
+    pub(crate) local_urls: BTreeSet<String>,
+    /// The peer URLs of the members that were connected when the round began.
+    pub(crate) connected_urls: BTreeSet<String>,
+    /// The ID of the other cluster that has responded at a peer URL.
+    pub(crate) other_ids: BTreeMap<String, u64>,
 }
 
 impl Successor {
     /// Checks the other cluster that has responded at `url`. `previous` is the successor that was
-    /// found before.
+    /// found before. The cluster of a drill succeeds none.
     pub(crate) fn recognize(
         local_cluster: &Cluster,
         other: &Cluster,
         url: &str,
         previous: Option<&Self>,
     ) -> Option<Self> {
+        if is_drill(other.id()) {
+            return None;
+        }
         // Old failovers have chosen unrelated IDs. Only a failover carries the ID of a learner
         // into another cluster.
         let has_promoted_local_learner = || {
@@ -57,7 +88,42 @@ impl Successor {
             voters = same_successor
                 .map_or_else(placeholder, |same_successor| same_successor.voters.clone());
         }
-        Some(Self { old_cluster_id: local_cluster.id(), cluster_id: other.id(), voters })
+        let majority = previous
+            .filter(|previous| same_successor.is_some() || previous.majority == Majority::Seen)
+            .map_or(Majority::Unknown, |previous| previous.majority);
+        Some(Self { old_cluster_id: local_cluster.id(), cluster_id: other.id(), voters, majority })
+    }
+
+    /// Whether it may have acknowledged writes, so that all members of the old cluster are fenced.
+    pub(crate) fn may_have_served(&self) -> bool {
+        matches!(self.majority, Majority::Possible | Majority::Seen)
+    }
+
+    /// Concludes from a round whether it has had a majority. Silence counts only once the round
+    /// `has_ended`, and never overturns an earlier conclusion.
+    pub(crate) fn weigh(&mut self, local_cluster: &Cluster, seen: &Sightings, has_ended: bool) {
+        let is_successor = |url: &String| seen.other_ids.get(url) == Some(&self.cluster_id);
+        // A cluster that is bootstrapped again with the same flags has the same ID. The successor
+        // of the earlier one is found only at the URLs of members that have never run in it.
+        let mut started = local_cluster.members().filter(|member| member.is_started());
+        let has_taken_member = started.any(|member| member.peer_urls.iter().any(is_successor));
+        let is_left = |url: &String| {
+            seen.local_urls.contains(url)
+                || is_local(local_cluster, url)
+                || (seen.connected_urls.contains(url) && !is_successor(url))
+        };
+        let voter_urls = || self.voters.values();
+        let responding = voter_urls().filter(|urls| urls.iter().any(is_successor)).count();
+        let possible = voter_urls().filter(|urls| !urls.iter().any(is_left)).count();
+        let is_seen =
+            !self.voters.contains_key(&UNKNOWN_ID) && is_majority(responding, self.voters.len());
+        self.majority = match self.majority {
+            Majority::Seen => Majority::Seen,
+            _ if is_seen && has_taken_member => Majority::Seen,
+            _ if has_ended && !is_majority(possible, self.voters.len()) => Majority::Lacking,
+            Majority::Unknown if has_ended && has_taken_member => Majority::Possible,
+            unchanged => unchanged,
+        };
     }
 
     /// The peer URLs of its voters.

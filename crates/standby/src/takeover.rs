@@ -14,7 +14,7 @@ mod steps;
 
 use std::time::Duration;
 
-use cluster::lineage::successor_id;
+use cluster::lineage::{drill_id, successor_id};
 use cluster::{Cluster, Contact, cluster_id, is_majority};
 use known_bugs::known_bug;
 
@@ -35,6 +35,7 @@ impl Plan {
     fn new(
         status: &ClusterStatus,
         without: &[String],
+        is_drill: bool,
         seed: u64,
     ) -> Result<Self, FailoverRejection> {
         let newest = status.check()?;
@@ -50,9 +51,10 @@ impl Plan {
         let reporting =
             status.members(&[]).into_iter().filter(|member| status.report(member.id).is_some());
         let entropy = cluster_id([source.cluster_id, source.id, seed]);
+        let new_id = successor_id(source.cluster_id, entropy);
         Ok(Self {
             old_cluster_id: source.cluster_id,
-            cluster_id: successor_id(source.cluster_id, entropy),
+            cluster_id: if is_drill { drill_id(new_id) } else { new_id },
             source: source.id,
             kept_revision: source.revision,
             new_revision: max_revision

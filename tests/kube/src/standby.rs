@@ -92,9 +92,11 @@ impl Scenario {
 
         // The API server must not reach the old members when they return.
         drop(self.apiserver);
-        self.sites.start(PRIMARY)?;
+        // Those of quorate are fenced, so they do not become healthy.
+        PRIMARY.into_iter().try_for_each(|number| self.sites.launch(number))?;
         let (_, command) = text.trim().rsplit_once(" etcdctl ").ok_or("no advice")?;
-        let lost = self.sites.etcdctl(PRIMARY, command)?;
+        let list = || self.sites.etcdctl(PRIMARY, command);
+        let lost = Wait::new(TIMEOUT).until("the old members", list)?;
         let retained = self
             .sites
             .etcdctl(SECONDARY, "get --prefix --keys-only /registry/configmaps/default/")?;

@@ -19,12 +19,12 @@ pub(crate) struct Metadata {
 
 /// The header fields of a request: those of every call, followed by the metadata.
 pub(super) struct Fields<'a> {
-    fields: [Field<'a>; 6],
+    fields: [Field<'a>; 7],
     count: usize,
 }
 
 impl<'a> Fields<'a> {
-    pub(super) fn new(metadata: &'a Metadata) -> Result<Self, Failure> {
+    pub(super) fn new(metadata: &'a Metadata, accepts_outdated: bool) -> Result<Self, Failure> {
         const NONE: Field<'static> = Field::literal("", b"");
         let [content_type, te] = grpc::REQUIRED_FIELDS;
         let mut fields = [
@@ -32,6 +32,7 @@ impl<'a> Fields<'a> {
             Field::indexed("user-agent", USER_AGENT.as_bytes()),
             te,
             Field::indexed("client-api-version", crate::API_VERSION.as_bytes()),
+            NONE,
             NONE,
             NONE,
         ];
@@ -44,6 +45,9 @@ impl<'a> Fields<'a> {
         };
         if metadata.require_leader {
             add(Field::indexed("hasleader", b"true"));
+        }
+        if accepts_outdated {
+            add(Field::indexed("accept-outdated", b"true"));
         }
         if let Some(token) = metadata.token.as_ref().map(Secret::reveal) {
             if !token.bytes().all(|byte| matches!(byte, b' '..=b'~')) {

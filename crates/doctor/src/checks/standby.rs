@@ -31,7 +31,7 @@ pub(super) fn check_superseded(cluster: &Cluster<'_>, results: &mut CheckResults
             names.iter().map(|name| format!("{name} has learned of it, and its log has the new cluster's id")),
             [
                 FAILOVER_ADVICE,
-                "# Keep clients away from these members. After a drill, stop the members of the other cluster, and remove them from this one.",
+                "# Give clients the endpoints of the new cluster. To keep this cluster instead, follow 'If something goes wrong' in docs/tasks/standby.md.",
             ],
         );
     }

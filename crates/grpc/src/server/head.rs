@@ -18,6 +18,9 @@ pub struct Head {
     pub timeout: Option<Duration>,
     /// Whether the call must fail when there is no leader.
     pub requires_leader: bool,
+    /// Whether the client wants to read even if another cluster has taken over. `hasleader` cannot
+    /// say that, because etcd gives each of its values a meaning.
+    pub accepts_outdated: bool,
     /// Whether `content-type` was `application/grpc+proto`, which the response repeats.
     pub proto_subtype: bool,
     /// Whether the request specifies gzip encoding. If so, its messages may be compressed, and
@@ -34,6 +37,7 @@ impl Head {
             rpc,
             timeout: None,
             requires_leader: false,
+            accepts_outdated: false,
             proto_subtype: false,
             allows_gzip: false,
         }
@@ -123,6 +127,7 @@ pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head
         rpc,
         timeout,
         requires_leader: head.get(Name::HasLeader) == Some(b"true"),
+        accepts_outdated: head.get(Name::AcceptOutdated) == Some(b"true"),
         proto_subtype: subtype == b"proto",
         allows_gzip: head.get(Name::GrpcEncoding) == Some(b"gzip"),
     })

@@ -144,7 +144,7 @@ impl<D: Disk> StartupRecovery<D> {
 
     /// What keeps a member that may be of the standby site from getting new data in `cluster`,
     /// where its entry is `listed_member`. The voters of the primary site heal regardless, since a
-    /// failover may have been a drill.
+    /// failover may be abandoned, and otherwise fences them again.
     pub(super) fn check_rejoin(
         &self,
         cluster: &Cluster,

@@ -10,6 +10,8 @@ use standby::takeover::Plan;
 use standby::{Announcement, Denial, FailoverRejection, Lag, Report, Shortage};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use crate::call::CallInfo;
+
 /// The maximum number of queued requests to `/standby`.
 const CALLS_MAX: usize = 16;
 
@@ -86,4 +88,9 @@ impl Standby {
 /// The status of a call that the gate has denied.
 pub(crate) fn denied(denial: Denial) -> Status {
     Status::new(Code::Unavailable, denial.to_string())
+}
+
+/// Whether a call is served although a failover has fenced the member.
+pub(crate) fn reads_outdated(call: &CallInfo) -> bool {
+    call.accepts_outdated && standby::reads_outdated_data(call.rpc)
 }

@@ -94,7 +94,7 @@ impl KeepAlive {
 
     /// Starts a keep-alive. Its result always comes from another thread.
     fn start(&mut self, reactor: &mut ReactorState, call: &CallInfo, id: i64) -> Result<Next> {
-        let must_catch_up = standby::must_catch_up(reactor, call.rpc, &[])?;
+        let must_catch_up = standby::must_catch_up(reactor, call, &[])?;
         reactor.observer.start_request(call, || operation::lease_renew(id));
         let position = self.responses_sent + self.pending.len() as u64;
         let revision = reactor.link.reader.current_revision();

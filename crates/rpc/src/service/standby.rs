@@ -8,7 +8,8 @@ use bytes::Bytes;
 use standby::{FilterDecision, Requirement};
 
 use super::Result;
-use crate::member::standby::denied;
+use crate::call::CallInfo;
+use crate::member::standby::{denied, reads_outdated};
 use crate::reactor_state::ReactorState;
 
 /// Whether a request must wait for a linearizable read before anything else is done with it.
@@ -16,12 +17,18 @@ use crate::reactor_state::ReactorState;
 /// # Errors
 /// If the member does not serve it.
 #[inline]
-pub(super) fn must_catch_up(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
-    if reactor.has_gate() { check_gate(reactor, rpc, request) } else { Ok(false) }
+pub(super) fn must_catch_up(
+    reactor: &ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+) -> Result<bool> {
+    if reactor.has_gate() { check_gate(reactor, call, request) } else { Ok(false) }
 }
 
-fn check_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
-    let gate = reactor.link.state.gate();
+fn check_gate(reactor: &ReactorState, call: &CallInfo, request: &[u8]) -> Result<bool> {
+    let rpc = call.rpc;
+    let mut gate = reactor.link.state.gate();
+    gate.is_superseded &= !reads_outdated(call);
     let evaluate = |is_serializable| gate.judge(Requirement::of(rpc, is_serializable));
     // The result rarely depends on whether the request is serializable, so it usually need not be
     // decoded twice.

@@ -49,9 +49,8 @@ pub(crate) fn request(
     request: &[u8],
 ) -> Result<Next> {
     // A lagging standby keeps its existing watchers, so only new ones are checked against the gate.
-    let must_catch_up = reactor.has_gate()
-        && is_create(request)
-        && standby::must_catch_up(reactor, call.rpc, request)?;
+    let must_catch_up =
+        reactor.has_gate() && is_create(request) && standby::must_catch_up(reactor, call, request)?;
     if must_catch_up || reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
         return submit::read_request(reactor, call, request, |range| {
             ReadOp::WatchRetry(stream, range)

@@ -137,8 +137,8 @@ struct Reporter {
     metrics: Arc<Metrics>,
     /// Until there is a successor, the member has only etcd's metrics.
     gauge: Option<IntGauge>,
-    /// Its subject is the ID of the successor.
-    throttle: Throttle<Duration, u64>,
+    /// Its subject is the ID of the successor, and whether it fences this member.
+    throttle: Throttle<Duration, (u64, bool)>,
     persisted_successor: Option<Successor>,
     /// Whether the last attempt to persist the result failed.
     has_persist_failed: bool,
@@ -156,10 +156,11 @@ impl Reporter {
             gauge.set(i64::from(successor_id.is_some()));
         }
         if let Some(successor_id) = successor_id {
-            if self.throttle.is_due_for(successor_id, uptime()) {
-                log_successor(successor_id, state.is_superseded());
+            let is_superseded = state.is_superseded();
+            if self.throttle.is_due_for((successor_id, is_superseded), uptime()) {
+                log_successor(successor_id, is_superseded);
             }
-        } else if let Some(previous) = self.throttle.reset() {
+        } else if let Some((previous, _)) = self.throttle.reset() {
             info!("successor-cluster-id" = hex(previous), "standby: the takeover was undone");
         }
     }
@@ -194,14 +195,14 @@ fn log_successor(id: u64, is_superseded: bool) {
     if is_superseded {
         error!(
             "successor-cluster-id" = successor,
-            advice = "move this member's data directory away, and add it to the cluster that is to stay; see docs/tasks/standby.md",
+            advice = "list the lost writes with `etcdctl standby lost`. Then move this member's data directory away, and add it to the new cluster. To keep the old cluster instead, stop the new one, delete member/successor in each data directory, and restart; see docs/tasks/standby.md",
             "standby: another cluster has taken over from this one, so this member serves no client"
         );
     } else {
         warn!(
             "successor-cluster-id" = successor,
-            advice = "keep clients away from this member. After a drill, stop the members of the other cluster, and remove them from this one; see docs/tasks/standby.md",
-            "standby: another cluster has taken over from this one, and lacks the writes that this one takes"
+            advice = "to abandon the takeover, stop the members of the other cluster, and remove them from this one. Otherwise keep clients away from this member; see docs/tasks/standby.md",
+            "standby: another cluster has begun to take over from this one, and lacks the writes that this one takes"
         );
     }
 }

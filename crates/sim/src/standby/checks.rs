@@ -9,7 +9,7 @@ use cluster::{Cluster, is_majority};
 use standby::switchover::{Step, View};
 use standby::takeover::{self, Failover, Plan};
 use standby::{
-    DetectorLimits, FailoverRejection, FilterDecision, MemberEntry, Report, StandbyFiles,
+    Denial, DetectorLimits, FailoverRejection, FilterDecision, MemberEntry, Report, StandbyFiles,
 };
 
 use super::member::POLL_INTERVAL;
@@ -150,6 +150,24 @@ impl World {
         self.require(is_fresh_enough, || {
             format!("m{node} serves a call with keys or users beyond its bound")
         });
+    }
+
+    /// Checks that a voter serves no call once it has seen a majority of its successor, and that
+    /// it serves all calls unless a failover has bootstrapped a cluster.
+    pub(super) fn check_voter_decision(&mut self, node: usize, decision: FilterDecision) {
+        let Some((failover, _)) = self.nodes[node].failover() else { return };
+        let has_seen_majority = failover.has_seen_successor;
+        let local = self.cluster_of(node);
+        if decision == FilterDecision::Denied(Denial::Superseded) {
+            self.count_event("request rejected by an old voter");
+            let has_successor = (self.disaster_recovery.nodes_in_new_cluster.iter())
+                .any(|moved| succeeds(moved.cluster_id, local));
+            self.require(has_successor, || format!("m{node} is fenced without a failover"));
+        } else {
+            self.require(!has_seen_majority, || {
+                format!("the voter m{node} has seen its successor, and serves a call")
+            });
+        }
     }
 
     /// Whether a voter is at the standby site while the primary site also has voters.

@@ -356,7 +356,7 @@ impl World {
         let status = self.query_status(&flags.endpoints);
         if failover_command.is_none()
             && failover_command
-                .insert(Failover::begin(&status, &flags.without, self.now)?)
+                .insert(Failover::begin(&status, &flags.without, false, self.now)?)
                 .is_founded()
         {
             self.record("resumed failover");

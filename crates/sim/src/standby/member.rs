@@ -1,9 +1,11 @@
 //! Failover detection, replication lag and request gating in a running member.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use cluster::Member;
+use cluster::lineage::succeeds;
+use cluster::{Cluster, Member};
 use replica::Event;
 use standby::succession::Successor;
 use standby::takeover::Plan;
@@ -14,6 +16,7 @@ use standby::{
 
 use super::endpoint::Decision;
 use super::node_at;
+use crate::operator_errors::member_at;
 use crate::plan::MS;
 use crate::process::Process;
 use crate::request_id;
@@ -37,6 +40,11 @@ pub(crate) struct FailoverState {
     /// The successor cluster that is recorded in its data directory.
     stored_successor: Option<Successor>,
     is_superseded: bool,
+    /// Whether all voters of a successor have responded to it in one round, and it has not
+    /// forgotten that successor since.
+    pub(super) has_seen_successor: bool,
+    /// The nodes that have responded for a successor in the current round.
+    successor_nodes: BTreeSet<usize>,
     /// Set with `--standby`.
     pub(super) lag: Option<Lag>,
     pub(super) local_start_time: Duration,
@@ -68,6 +76,19 @@ impl FailoverState {
     pub(super) fn has_data(&self, process: &Process) -> bool {
         process.applier.applied_index() >= self.committed
             && process.applier.cluster().member(process.id).is_some()
+    }
+
+    /// Records that a node has responded with this cluster.
+    fn record_response(&mut self, local: &Cluster, responder: usize, other: &Cluster) {
+        let is_known = member_at(local, responder).is_some_and(Member::is_started);
+        // A standby may drop the responses of a round for a more urgent one.
+        if self.lag.is_none() && is_known && succeeds(other.id(), local.id()) {
+            self.successor_nodes.insert(responder);
+            let has_responded =
+                |voter: &Member| self.successor_nodes.contains(&node_at(&voter.peer_urls[0]));
+            self.has_seen_successor |=
+                other.voters().count() > 0 && other.voters().all(has_responded);
+        }
     }
 
     fn has_leader_contact(&self, process: &Process) -> bool {
@@ -109,6 +130,8 @@ impl World {
             detector,
             stored_successor: stored,
             is_superseded: false,
+            has_seen_successor: false,
+            successor_nodes: BTreeSet::new(),
             lag: host
                 .standby
                 .max_staleness
@@ -203,9 +226,17 @@ impl World {
         let local = process.applier.cluster();
         let mut queries = Vec::new();
         if let Some((query, peer_status)) = response {
+            if let Some(MembersResponse { cluster, .. }) = &peer_status {
+                failover.record_response(local, node_at(&query.url), cluster);
+            }
             queries = failover.detector.on_answer(local, query, peer_status, now);
         }
-        queries.extend(failover.detector.poll(local, |id| connected.contains(&id), now));
+        let next_round = failover.detector.poll(local, |id| connected.contains(&id), now);
+        if !next_round.is_empty() {
+            failover.successor_nodes.clear();
+        }
+        queries.extend(next_round);
+        failover.has_seen_successor &= failover.detector.successor().is_some();
         let is_superseded = failover.detector.is_superseded(local);
         let was_superseded = mem::replace(&mut failover.is_superseded, is_superseded);
         if failover.detector.successor() != failover.stored_successor.as_ref() {
@@ -369,6 +400,8 @@ impl World {
             && gate.is_learner
         {
             self.check_gate_decision(node, lag.bound(), decision);
+        } else if need != Requirement::Nothing {
+            self.check_voter_decision(node, decision);
         }
         decision
     }

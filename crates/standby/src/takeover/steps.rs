@@ -68,15 +68,18 @@ impl Failover {
     pub fn begin(
         status: &ClusterStatus,
         excluded_names: &[String],
+        is_drill: bool,
         seed: u64,
     ) -> Result<Self, FailoverRejection> {
         let (plan, earlier_plan, stage) = match plan_to_resume(status) {
+            Some(plan) if is_drill && !plan.is_drill() => return Err(FailoverRejection::NoDrill),
+            Some(plan) if !is_drill && plan.is_drill() => return Err(FailoverRejection::Drill),
             Some(plan) => {
                 check_names(plan, status, excluded_names)?;
                 (plan.clone(), None, Stage::Bootstrapped)
             }
             None => {
-                let plan = Plan::new(status, excluded_names, seed)?;
+                let plan = Plan::new(status, excluded_names, is_drill, seed)?;
                 (plan, Plan::unfinished_failover(status).cloned(), Stage::Planned)
             }
         };
@@ -162,7 +165,8 @@ impl Failover {
             // A second bootstrap would give one ID to two histories.
             return Err(FailoverRejection::Outdated(self.plan.source_name()));
         }
-        let current_plan = Plan::new(status, &self.excluded_names, self.seed)?;
+        let current_plan =
+            Plan::new(status, &self.excluded_names, self.plan.is_drill(), self.seed)?;
         if !current_plan.keeps_same_data(&self.plan) {
             return Err(FailoverRejection::Changed(current_plan.source_name()));
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::lineage::{succeeds, successor_id};
+use cluster::lineage::{drill_id, is_drill, succeeds, successor_id};
 use cluster::{Cluster, Member};
 use raft::{Message, MessageType};
 use standby::{
@@ -124,7 +124,7 @@ fn a_cluster_whose_members_are_connected_queries_nothing_and_sets_no_timer() {
 }
 
 #[test]
-fn only_a_successor_stops_a_standby_and_an_old_voter_goes_on() {
+fn only_a_successor_stops_a_standby_or_an_old_voter() {
     for (other, is_successor) in [
         (listing(new_id(), &[2, 3], &[]), true),
         (listing(new_id(), &[], &[]), true),
@@ -133,6 +133,7 @@ fn only_a_successor_stops_a_standby_and_an_old_voter_goes_on() {
         (listing(7, &[2, 3], &[]), true),
         (listing(7, &[1, 8], &[]), false),
         (listing(OLD - (1 << 32), &[2], &[]), false),
+        (listing(drill_id(new_id()), &[2, 3], &[]), false),
         (old(), false),
     ] {
         for id in [1, 4] {
@@ -140,7 +141,7 @@ fn only_a_successor_stops_a_standby_and_an_old_voter_goes_on() {
             scenario.run(2, other.clone());
             scenario.round();
             assert_eq!(scenario.detector.successor_id(), is_successor.then_some(other.id()));
-            assert_eq!(scenario.is_superseded(), is_successor && id == 4, "{other:?}");
+            assert_eq!(scenario.is_superseded(), is_successor, "{other:?}");
         }
     }
 }
@@ -173,9 +174,94 @@ fn a_successor_outlasts_silence_and_restarts_until_its_majority_is_back() {
 }
 
 #[test]
-fn only_a_voter_forgets_an_unresponsive_successor_whose_members_were_removed() {
-    for (id, expected) in [(1, None), (4, Some(new_id()))] {
+fn no_failover_is_taken_for_a_drill() {
+    for entropy in (0..1 << 12).map(|high: u64| high << 52) {
+        let id = successor_id(OLD, entropy);
+        assert!(!is_drill(id) && is_drill(drill_id(id)) && succeeds(drill_id(id), OLD));
+    }
+}
+
+/// The voter 1, after a round in which these standbys have responded for the successor, and these
+/// for the old cluster.
+fn voter_that_finds(in_new: &[u64], in_old: &[u64], connected: &[u64]) -> Scenario {
+    let mut scenario = Scenario::new(1, old());
+    in_new.iter().for_each(|id| scenario.run(*id, listing(new_id(), &[2, 3, 4], &[])));
+    in_old.iter().for_each(|id| scenario.run(*id, old()));
+    scenario.connected = connected.to_vec();
+    scenario.round();
+    scenario
+}
+
+#[test]
+fn a_voter_is_fenced_unless_the_successor_has_had_no_majority() {
+    for (in_new, in_old, connected, expected) in [
+        (&[2, 3, 4][..], &[][..], &[][..], true),
+        (&[2, 3], &[4], &[], true),
+        (&[2], &[], &[], true),
+        (&[2], &[3], &[], true),
+        (&[2], &[3, 4], &[], false),
+        (&[2], &[3, 4], &[3, 4], false),
+    ] {
+        let mut scenario = voter_that_finds(in_new, in_old, connected);
+        assert_eq!(scenario.is_superseded(), expected, "{in_new:?} {in_old:?}");
+        // Neither a restart nor silence changes that.
+        let stored = serde_json::to_vec(&scenario.detector.successor()).expect("JSON");
+        let stored = serde_json::from_slice(&stored).expect("a successor");
+        scenario.detector = FailoverDetector::new(false, LIMITS, stored, scenario.now);
+        assert_eq!(scenario.is_superseded(), expected, "{in_new:?} {in_old:?}");
+        scenario.answers.retain(|other, _| *other == url(2));
+        scenario.connected.clear();
+        scenario.round();
+        assert_eq!(scenario.is_superseded(), expected, "{in_new:?} {in_old:?}");
+    }
+}
+
+#[test]
+fn a_voter_follows_the_outcome_of_an_interrupted_failover() {
+    let mut abandoned = voter_that_finds(&[2], &[], &[]);
+    [3, 4].into_iter().for_each(|id| abandoned.run(id, old()));
+    abandoned.round();
+    assert!(!abandoned.is_superseded());
+
+    let mut completed = voter_that_finds(&[2], &[3, 4], &[]);
+    completed.run(3, listing(new_id(), &[2, 3, 4], &[]));
+    completed.round();
+    assert!(completed.is_superseded());
+    completed.run(3, old());
+    completed.run(2, listing(drill_id(successor_id(new_id(), 0)), &[2], &[]));
+    completed.answers.remove(&url(4));
+    completed.round();
+    assert!(completed.is_superseded());
+}
+
+#[test]
+fn a_voter_does_not_wait_for_silent_members_once_it_has_seen_a_majority() {
+    let mut scenario = Scenario::new(1, old());
+    [2, 3].into_iter().for_each(|id| scenario.run(id, listing(new_id(), &[2, 3, 4], &[])));
+    scenario.now += 60 * SECOND;
+    let mut queries = scenario.poll();
+    queries.retain(|query| query.url != url(4));
+    scenario.answer(queries);
+    assert!(scenario.is_superseded());
+}
+
+#[test]
+fn the_successor_of_an_earlier_cluster_with_the_same_id_fences_no_voter() {
+    let added = Member { id: 9, is_learner: true, name: String::new(), ..member(2) };
+    let mut scenario = Scenario::new(1, Cluster::from_members(OLD, [member(1), added]));
+    scenario.run(2, listing(new_id(), &[2], &[]));
+    for _ in 0..3 {
+        scenario.round();
+        assert!(!scenario.is_superseded());
+    }
+}
+
+#[test]
+fn only_a_member_that_is_not_fenced_forgets_a_silent_successor_whose_members_were_removed() {
+    for (id, connected, expected) in [(1, 3, None), (1, 4, Some(new_id())), (4, 3, Some(new_id()))]
+    {
         let mut scenario = Scenario::new(id, old());
+        scenario.connected = vec![connected];
         scenario.run(2, listing(new_id(), &[2, 3], &[]));
         scenario.round();
         scenario.answers.clear();
@@ -272,9 +358,11 @@ fn a_promoted_standby_is_fenced_by_a_failover_of_its_own_site_until_the_switchov
         (&[2, 3, 4], 2, false),
         (&[1, 2, 3, 4], 5, false),
     ] {
-        let learners: Vec<u64> = (2..=5).filter(|id| !voters.contains(id)).collect();
+        let learners: Vec<u64> = (2..=6).filter(|id| !voters.contains(id)).collect();
         let mut scenario = announced(listing(OLD, voters, &learners));
-        scenario.run(successor, listing(new_id(), &[successor], &[]));
+        // The successor has no majority, so it does not fence all voters.
+        scenario.connected = vec![6];
+        scenario.run(successor, listing(new_id(), &[successor, 6], &[]));
         scenario.round();
         assert_eq!(scenario.detector.successor_id(), Some(new_id()));
         assert_eq!(scenario.is_superseded(), stops, "{voters:?}, {successor}");

@@ -69,7 +69,7 @@ fn names(ids: &[u64]) -> Vec<String> {
 }
 
 fn begin(status: &ClusterStatus, without: &[u64]) -> Result<Failover, FailoverRejection> {
-    Failover::begin(status, &names(without), 1)
+    Failover::begin(status, &names(without), false, 1)
 }
 
 fn plan_for(reports: impl IntoIterator<Item = Report>) -> Plan {

@@ -76,7 +76,7 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
 }
 
 #[test]
-fn a_standby_that_has_missed_a_failover_serves_no_client_and_the_old_voter_warns() {
+fn the_members_that_have_missed_a_failover_serve_no_client() {
     const REASON: &str = "another cluster has taken over";
     let mut cluster = sites("standby-left-out", 1, 1, &["--standby-max-staleness=1h"]);
     // `etcdctl` does not query this URL, so the failover does not wait for the frozen standby at
@@ -94,19 +94,20 @@ fn a_standby_that_has_missed_a_failover_serves_no_client_and_the_old_voter_warns
 
     assert!(cluster.server(2).client().put(b"late", b"v").is_err());
     assert!(is_unavailable(events.next::<pb::WatchResponse>(), REASON));
-    assert!(is_unavailable(stale_read(&client), REASON));
-    assert!(client.status().errors.iter().any(|error| error.contains(REASON)));
-    for page in ["/readyz", "/health", "/health?serializable=true"] {
-        assert_contains(&cluster.server(2).page_with(page, 503), REASON);
-    }
-    cluster.server(2).page("/livez");
+    cluster.server_mut(0).wait_for_text("so this member serves no client");
     for number in [0, 2] {
-        let is_known = || cluster.server(number).metrics().get(SUCCESSOR_KNOWN) == Some(&1.0);
-        eventually("the news", is_known);
+        let server = cluster.server(number);
+        assert!(is_unavailable(stale_read(&server.client()), REASON));
+        assert!(server.client().status().errors.iter().any(|error| error.contains(REASON)));
+        for page in ["/readyz", "/health", "/health?serializable=true"] {
+            assert_contains(&server.page_with(page, 503), REASON);
+        }
+        server.page("/livez");
+        eventually("the news", || server.metrics().get(SUCCESSOR_KNOWN) == Some(&1.0));
         assert_rejected(run(&cluster, number..number + 1, DOCTOR), REASON);
     }
-    cluster.server_mut(0).wait_for_text(REASON);
-    assert_eq!(cluster.server(0).client().get(b"late"), Ok(None));
+    let outdated = cluster.server(0).client().with_metadata("accept-outdated", "true");
+    assert_eq!(outdated.get(b"late"), Ok(None));
     assert_alerts_find_their_metrics(&cluster.server(2).page("/metrics"));
 
     // No other member is left that could tell it again.

@@ -13,6 +13,7 @@ use super::*;
 use crate::auth::{PASSWORD, add_users, enable, login};
 
 const TAKEOVER: &str = "standby takeover --yes";
+const FENCED: &str = "so this member serves no client";
 
 #[test]
 fn the_most_recent_standby_fails_over_and_the_old_member_stays_apart() {
@@ -44,23 +45,22 @@ fn the_most_recent_standby_fails_over_and_the_old_member_stays_apart() {
     assert!((1..4).all(|number| cluster.data(number).join(&old_db_path).exists()));
 
     let mut returned = cluster.launch(0, 1, "new").start_waiting();
-    returned.wait_for_text("cluster ID mismatch");
-    assert_lost_writes(&cluster, old);
-    assert_rejected(run(&cluster, 0..1, DOCTOR), "n1 has left for another cluster");
-    assert_rejected(run(&cluster, 0..4, DOCTOR), "If there was no takeover");
+    returned.wait_for_text(FENCED);
+    let client = Client::connect(&cluster.address(0)).with_metadata("accept-outdated", "true");
+    let (last, _) = eventually("the old member", || client.all().ok());
+    assert_lost_writes(&cluster, old, last);
+    assert_rejected(run(&cluster, 0..1, DOCTOR), "another cluster has taken over");
     (1..4).for_each(|number| drop(cluster.take(number).kill()));
     cluster.start_together(1..4, standby);
     cluster.put(1, "new");
     assert_eq!(cluster.agree(), 3);
     assert_eq!(cluster.server(1).client().get(b"lost"), Ok(None));
-    assert_eq!(Client::connect(&cluster.address(0)).get(b"new"), Ok(None));
+    assert_fenced(&cluster);
     assert_contains(&run(&cluster, 1..4, TAKEOVER).expect("nothing to do"), "begun already");
     assert_eq!(header(&cluster, 1).cluster_id, new.cluster_id);
 }
 
-fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader) {
-    let client = Client::connect(&cluster.address(0));
-    let (last, _) = eventually("the old member", || client.all().ok());
+fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader, last: i64) {
     let command = format!("standby lost {:x} {}", old.cluster_id, old.revision);
     let put = format!("{} put \"lost\" \"v\"\n", last - 1);
     assert_contains(
@@ -68,10 +68,70 @@ fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader) {
         &format!("{put}{last} del \"first\"\n"),
     );
     assert_rejected(run(cluster, 1..2, &command), "Give the old members");
-    run(cluster, 0..1, &format!("compaction {last}")).expect("a compaction");
-    let text = run(cluster, 0..1, &command).expect("a list");
-    assert!(text.starts_with(&put), "{text}");
+}
+
+/// Checks that member 0 serves no client, and no write to one that accepts outdated data.
+fn assert_fenced(cluster: &Cluster) {
+    let client = Client::connect(&cluster.address(0));
+    let outdated = Client::connect(&cluster.address(0)).with_metadata("accept-outdated", "true");
+    let results = [
+        client.get(b"first").map(drop),
+        client.put(b"doomed", b"v").map(drop),
+        outdated.put(b"doomed", b"v").map(drop),
+    ];
+    for result in results {
+        let is_denied =
+            matches!(&result, Err(Failure::Status(14, text)) if text.contains("taken over"));
+        assert!(is_denied, "{result:?}");
+    }
+}
+
+#[test]
+fn an_old_voter_stays_fenced_and_lists_its_lost_writes_to_root() {
+    let mut cluster = sites("standby-fenced", 1, 1, &[]);
+    add_users(&cluster.server(0).client());
+    enable(&cluster.server(0).client());
+    login(cluster.server(1), "root");
+    cluster.stop(1);
+    let root = format!("--user=root:{PASSWORD}");
+    let client = cluster.server(0).client().with(&login(cluster.server(0), "root"));
+    client.put(b"lost", b"compacted").expect("a put");
+    let last = client.put(b"lost", b"v").expect("a put");
+    run(&cluster, 0..1, &format!("compaction {last} {root}")).expect("a compaction");
+    cluster.take(0).kill();
+    cluster.insert(1, standby(&cluster, 1).start());
+    let text = run(&cluster, 1..2, &format!("{TAKEOVER} {root}")).expect("a takeover");
+    let (_, command) = text.rsplit_once(" standby lost ").expect("advice");
+    let command = format!("standby lost {} {root}", command.lines().next().expect("a command"));
+
+    cluster.restart(0);
+    cluster.server_mut(0).wait_for_text(FENCED);
+    cluster.stop(1);
+    cluster.take(0).kill();
+    cluster.restart(0);
+    assert_fenced(&cluster);
+    let text = run(&cluster, 0..1, &command).expect("a list");
+    assert_contains(&text, &format!("{last} put \"lost\" \"v\"\n"));
     assert_contains(&text, "history is compacted");
+
+    cluster.stop(0);
+    fs::remove_file(cluster.data(0).join("member/successor")).expect("a file");
+    cluster.restart(0);
+    run(&cluster, 0..1, &format!("put kept v {root}")).expect("a put");
+}
+
+#[test]
+fn a_drill_says_that_it_is_one() {
+    let mut cluster = sites("standby-drill", 1, 1, &[]);
+    cluster.take(0).kill();
+    assert_contains(
+        &run(&cluster, 1..2, &format!("{TAKEOVER} --drill")).expect("a drill"),
+        "drill",
+    );
+    assert_contains(&run(&cluster, 1..2, "standby status").expect("a status"), "is a drill");
+    assert_rejected(run(&cluster, 1..2, TAKEOVER), "Add --drill");
+    cluster.restart(0);
+    cluster.put(0, "kept");
 }
 
 #[test]
@@ -237,10 +297,15 @@ fn outdated_failover(name: &str, numbers: &[usize]) -> Cluster {
     cluster.agree();
     cluster.take(0).kill();
     start_failover(&cluster, numbers);
+    // A voter that found a majority of the new cluster would accept no write.
+    numbers.iter().for_each(|number| cluster.stop(*number));
     cluster.restart(0);
     // The standby has learned of the failover, so it serves no client.
     let revision = eventually("a write", || cluster.server(0).client().put(b"newer", b"v").ok());
     eventually("the write at the standby", || header(&cluster, 2).revision >= revision);
+    for &number in numbers {
+        cluster.insert(number, standby(&cluster, number).start());
+    }
     cluster
 }
 

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use cobra::Command;
+use cobra::{Command, Flag};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use standby::takeover::{Failover, FollowUp, Plan, Step};
@@ -24,11 +24,15 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     run,
 )
 .long(LONG)
-.flags(&[YES, WAIT, EXCLUDE_FLAG]);
+.flags(&[YES, WAIT, EXCLUDE_FLAG, DRILL]);
+
+const DRILL: Flag =
+    Flag::switch("drill", "test the failover, and let the primary site go on serving");
 
 const LONG: &str = "Bootstraps a new cluster from the standbys in --endpoints, using the most up-to-date one's data. Writes that\n\
                     were not replicated to it are lost; the command reports which before it asks for confirmation.\n\n\
-                    To avoid split brain, it refuses to run while another member responds. It deletes no files, and is safe to retry.\n";
+                    To avoid split brain, it refuses to run while another member responds. It deletes no files, and is safe to retry.\n\n\
+                    Old members that learn of the new cluster serve no more clients, unless --drill is given.\n";
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
@@ -41,7 +45,8 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         .for_each(|response| print_line(&format!("  {}", status::row(response).line)));
     site_responses.print_failures();
     let excluded = site.session.input.list("without");
-    let mut failover = Failover::begin(&site_responses.site_state(), excluded, seed)
+    let is_drill = site.session.input.bool("drill");
+    let mut failover = Failover::begin(&site_responses.site_state(), excluded, is_drill, seed)
         .map_err(failure_without_changes)?;
     if failover.is_founded() {
         let source = failover.plan().source_name();
@@ -81,10 +86,11 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 
 fn print_plan(plan: &Plan, state: &ClusterStatus) {
     let source = plan.source_name();
-    print_line(&format!(
-        "No answer from {}. They will never be members again.",
-        names(&plan.left_behind)
-    ));
+    let consequence = match plan.is_drill() {
+        true => "This is a drill, so they go on serving in the old cluster.",
+        false => "They will never be members again, and stop serving once they learn of it.",
+    };
+    print_line(&format!("No answer from {}. {consequence}", names(&plan.left_behind)));
     print_line(&format!("New cluster: {}, with the data of {source}.", names(&plan.members)));
     if plan.members.len() < 3 {
         print_line(
@@ -154,6 +160,9 @@ fn print_summary(
     print_line(&format!(
         "The takeover is complete: cluster {cluster_id:x} serves from revision {new_revision} on."
     ));
+    if failover.plan().is_drill() {
+        return print_line(status::DRILL_NOTICE);
+    }
     site_responses.print_endpoints();
     print_line(
         "Name only these members in their --initial-cluster. One that loses its disk needs that once the first site is back.",

@@ -104,7 +104,7 @@ fn print_notice(line: &str) {
 fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(OldMember, Client)>, Exit> {
     let mut reports = Vec::new();
     for endpoint in session.endpoints() {
-        let result = session.client_at(endpoint).and_then(|client| {
+        let result = session.outdated_client_at(endpoint).and_then(|client| {
             let status = session.wait(client.status(endpoint))?;
             Ok((status.header.unwrap_or_default(), client))
         });

@@ -23,6 +23,8 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
 const HEADER: [&str; 6] =
     ["endpoint", "name", "state", "revision", "revisions behind", "time behind"];
 
+pub(super) const DRILL_NOTICE: &str = "This cluster comes from a takeover that is a drill. The old cluster goes on serving, so use this one only for tests; see docs/tasks/standby.md.";
+
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let session = site.session;
@@ -40,7 +42,10 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     if let Some(plan) = failover_plan
         && session.is_simple()
     {
-        print_line(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
+        print_line(&match plan.is_drill() {
+            true => DRILL_NOTICE.to_owned(),
+            false => format!("This cluster comes from a takeover. {}", lost::advice(session, plan)),
+        });
     }
     site_responses.print_failures();
     let warnings = site_responses.site_state().concerns();
