@@ -16,8 +16,6 @@ pub(crate) enum Diagnostic {
     DefaultHost(IpAddr),
     /// Why the address of this machine was not found.
     NoDefaultHost(String),
-    /// `--force-new-cluster` is set, which is meant for a single start.
-    ForceNewCluster,
     /// The settings were read from this file.
     File(String),
     /// An unknown key in the file.
@@ -83,10 +81,6 @@ impl Diagnostic {
             Self::Warning(text) => warn!("{text}"),
             Self::DefaultHost(host) => info!(%host, "detected default host for advertise"),
             Self::NoDefaultHost(error) => info!(error, "failed to detect default host"),
-            Self::ForceNewCluster => warn!(
-                advice = "once this member has started, remove --force-new-cluster, ETCD_FORCE_NEW_CLUSTER or force-new-cluster in the configuration file. Do so before you add members",
-                "--force-new-cluster is set, so every start removes all other members from the cluster"
-            ),
             Self::File(path) => info!(
                 path,
                 "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided"

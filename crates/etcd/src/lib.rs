@@ -236,7 +236,6 @@ fn run(binary: &str, arguments: &[String], mut options: Options) -> ExitCode {
     let launch_options = LaunchOptions::default()
         .with_extra_settings(options.extra_settings)
         .with_debug_endpoints(options::debug_endpoints(&options.values).with_settings(settings_tx))
-        .with_forced_setting(options.values.get(&settings::table::FORCE_NEW_CLUSTER))
         .reporting_to_systemd(true);
     let purge = ImmediatePurge::enable();
     let member = match Member::try_launch(&options.config, notify, &launch_options) {

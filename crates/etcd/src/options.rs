@@ -189,9 +189,6 @@ impl Options {
         self.diagnostics.extend(
             prefix_quota_warnings(values.text(&table::PREFIX_QUOTAS)).map(Diagnostic::Warning),
         );
-        if values.get(&table::FORCE_NEW_CLUSTER) {
-            self.diagnostics.push(Diagnostic::ForceNewCluster);
-        }
         self.extra_settings = ExtraSettings::from_values(values);
         self.uses_journal = logging::uses_journal(values);
         match logging::read(values) {

@@ -180,8 +180,6 @@ pub(crate) fn enforce_same_cluster(options: &mut Options) -> Result<(), String> 
     if env::var_os(RESTART_COUNT_VARIABLE).is_none() {
         return Ok(());
     }
-    // `--force-new-cluster` applies to the operator's startup only, not to automatic restarts.
-    options.config.force_new_cluster = false;
     options.config.initial_cluster_existing = true;
     let path = options.config.data_dir();
     if is_same_data_dir(&path, options.previous_data_dir, options.config.self_heal) {

@@ -67,8 +67,6 @@ pub(crate) struct JournalMeta {
     /// Whether the data is a copy from the leader that was never verified. The quarantined files
     /// are then the member's own.
     pub(crate) is_provisional: bool,
-    /// Whether the member was started with `--force-new-cluster` when it was last healthy.
-    pub(crate) was_forced: bool,
     /// How many times it has restarted on corrupted data since its last replacement.
     pub(crate) resumptions: u32,
     /// Why it has stopped.

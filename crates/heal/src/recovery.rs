@@ -17,7 +17,7 @@ use cluster::{Cluster, Member, PeerRelease, Version};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
-use replica::boot::{self, Start};
+use replica::boot::{self, ForceFlag, Start};
 use replica::survey::{Locked, Refusal};
 
 use self::first_start::may_have_run;
@@ -168,28 +168,20 @@ pub struct StartupRecovery<D> {
 }
 
 impl<D: Disk> StartupRecovery<D> {
-    /// How a member with usable data starts; `None` if it needs startup recovery. `wants_force` is
-    /// `--force-new-cluster`.
+    /// How a member with usable data starts; `None` if it needs startup recovery.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn resume(locked: &Locked<D>, wants_force: bool) -> io::Result<Option<Start>> {
+    pub fn resume(locked: &Locked<D>, flag: ForceFlag) -> io::Result<Option<Start>> {
         let files = HealFiles(locked.dir.clone());
         if !files.0.has_wal().map_err(io::Error::other)? {
             return Ok(None);
         }
         let mut journal = files.load()?;
         let is_intact = matches!(journal.stage, Stage::New | Stage::Healthy);
-        // If the flag was there before the member stopped itself, it says nothing about the data
-        // that is corrupted now.
-        let mut is_stale_flag = journal.meta.was_forced && !is_intact;
-        if known_bug!("heal-repeats-force-new-cluster") {
-            is_stale_flag = false;
-        }
-        if wants_force && !is_stale_flag && !journal.meta.is_provisional {
+        if flag == ForceFlag::New && !journal.meta.is_provisional {
             journal.stage = Stage::Healthy;
             journal.meta.history = History::default();
-            journal.meta.was_forced = true;
             match boot::judge(locked, &Start::Forced) {
                 Ok(_) => files.save(&journal)?,
                 Err(boot::Error::Refused(Refusal::Disk(cause) | Refusal::InUse(cause))) => {
@@ -199,12 +191,6 @@ impl<D: Disk> StartupRecovery<D> {
                 Err(_) => {}
             }
             return Ok(Some(Start::Forced));
-        }
-        if is_intact && journal.meta.was_forced {
-            journal.meta.was_forced = false;
-            // The next start tries again. Until then, the stale flag can only keep corrupted data
-            // from being forced.
-            let _ = files.save(&journal);
         }
         Ok(match journal.stage {
             Stage::Verifying { id } => Some(start_as(id, &journal)),
@@ -740,12 +726,10 @@ impl<D: Disk> StartupRecovery<D> {
         id: u64,
         source: Option<&History>,
     ) -> io::Result<Step> {
-        let JournalMeta { was_forced, repairs, replacements, last_replacement, .. } =
-            self.journal.meta.clone();
+        let JournalMeta { repairs, replacements, last_replacement, .. } = self.journal.meta.clone();
         self.journal.meta = JournalMeta {
             history: source.map(History::awaiting).unwrap_or_default(),
             is_provisional: true,
-            was_forced,
             repairs,
             replacements,
             last_replacement,

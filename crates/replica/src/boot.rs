@@ -6,7 +6,8 @@
 //! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a
 //!    [`FirstStart`] for [`Opened::begin`].
 //! 4. The caller restores apply and Raft from what is [`Loaded`].
-//! 5. It turns the [`Storage`] into [`Writers`], and then writes what is [`Forced`].
+//! 5. It turns the [`Storage`] into [`Writers`], and then writes what is [`Forced`]. Last, it
+//!    records the [`ForceFlag`].
 //!
 //! Files change only in the last step, so a member that refuses to start leaves them as they were.
 //! The exceptions are a first start, and a database that must catch up with the newest snapshot.
@@ -15,6 +16,7 @@
 mod error;
 mod first_start;
 mod force;
+mod force_flag;
 mod open;
 mod prepare;
 mod replay;
@@ -31,6 +33,7 @@ use raft::ConfState;
 pub use self::error::Error;
 pub use self::first_start::FirstStart;
 pub use self::force::{ForceError, Forced};
+pub use self::force_flag::ForceFlag;
 pub use self::open::Opened;
 pub use self::prepare::{Prepared, judge, prepare};
 pub use self::replay::apply_entries;

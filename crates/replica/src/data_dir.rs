@@ -27,6 +27,8 @@ pub enum StateFile {
     Origin,
     /// The [index cache](crate::index_cache).
     IndexCache,
+    /// Exists if the last start had [`--force-new-cluster`](crate::boot::ForceFlag).
+    Forced,
     /// The last failover that the member has accepted.
     Failover,
     /// The announcement of a switchover.
@@ -51,6 +53,7 @@ impl StateFile {
             Self::Journal => "self-heal",
             Self::Origin => "origin",
             Self::IndexCache => "index-cache",
+            Self::Forced => "forced",
             Self::Failover => "takeover",
             Self::Switchover => "move",
             Self::Successor => "successor",

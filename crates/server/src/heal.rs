@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use heal::{HealFiles, Loss, is_data_loss};
 use platform::OsDisk;
-use replica::boot::Start;
+use replica::boot::{ForceFlag, Start};
 use replica::data_dir::DataDir;
 use settings::ExtraSettings;
 use tracing::{error, warn};
@@ -45,12 +45,14 @@ pub(crate) fn launch<T>(
     extra_settings: &ExtraSettings,
     tls: &Tls,
     report: &StartReport,
+    force_flag: ForceFlag,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartFailure>,
 ) -> Result<T, StartFailure> {
     let files = HealFiles(config.files());
     let to_launch_error = |err| disk_error(&files.0, err);
     loop {
-        let start_mode = recovery::admit(config, extra_settings, tls, &files.0, report)?;
+        let start_mode =
+            recovery::admit(config, extra_settings, tls, &files.0, report, force_flag)?;
         let record = HealRecord::new(files.history().map_err(to_launch_error)?, false);
         let result = start(&start_mode, Some(Arc::new(record)));
         match &result {
@@ -70,12 +72,12 @@ pub(crate) fn launch<T>(
 /// Calls `start` as without self-healing, and reports a failure that self-healing would handle.
 pub(crate) fn launch_dry_run<T>(
     config: &Config,
+    force_flag: ForceFlag,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartFailure>,
 ) -> Result<T, StartFailure> {
     let files = HealFiles(config.files());
     let history = files.history().map_err(|err| disk_error(&files.0, err))?;
-    let result =
-        start(&config.default_start_mode(), Some(Arc::new(HealRecord::new(history, true))));
+    let result = start(&force_flag.start(), Some(Arc::new(HealRecord::new(history, true))));
     result.inspect_err(|failure| {
         if let StartFailure::Refused(error) = failure && is_data_loss(error) {
             warn!(%error, "self-heal: without the dry run, this member would now try to be repaired or replaced");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ::standby::takeover::Plan;
 use platform::{OsClock, Resources};
-use replica::boot::Start;
+use replica::boot::{ForceFlag, Start};
 use rpc::{Limits, ReactorMessage, State};
 use tracing::info;
 
@@ -64,6 +64,7 @@ struct LaunchContext<'a> {
     is_initialized: bool,
     /// The last failover that the data directory has gone through.
     last_failover: Option<Plan>,
+    force_flag: ForceFlag,
 }
 
 impl Member {
@@ -142,6 +143,11 @@ impl Member {
             options::auth_settings(&config)?;
         }
         let last_failover = standby::complete_failover(&config, &start_report)?;
+        let force_flag = ForceFlag::read(&config.files(), config.force_new_cluster)
+            .map_err(|err| LaunchError::data_dir("read", &config.files().member_dir(), err))?;
+        if force_flag == ForceFlag::Spent {
+            announce::spent_force_flag(&config);
+        }
         let notices = Notices::new(&config.words(), {
             let start_report = start_report.clone();
             move |notice| {
@@ -161,6 +167,7 @@ impl Member {
             start_report,
             is_initialized,
             last_failover,
+            force_flag,
         };
         let assemble =
             |start_mode: &Start, heal_record| Self::assemble(&context, start_mode, heal_record);
@@ -171,12 +178,13 @@ impl Member {
                 &options.extra_settings,
                 &context.security.peers,
                 &context.start_report,
+                force_flag,
                 assemble,
             ),
             false if options.extra_settings.self_heal_dry_run() => {
-                heal::launch_dry_run(config, assemble)
+                heal::launch_dry_run(config, force_flag, assemble)
             }
-            false => assemble(&config.default_start_mode(), None),
+            false => assemble(&force_flag.start(), None),
         }
     }
 
@@ -230,9 +238,6 @@ impl Member {
             heal_record,
         );
         version_pin.register_metric(&shared.metrics);
-        if config.force_new_cluster || options.has_forced_setting {
-            announce::force_new_cluster(&shared.metrics);
-        }
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;

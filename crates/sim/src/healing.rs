@@ -21,7 +21,7 @@ use heal::{
     Step,
 };
 use platform::MemDisk;
-use replica::boot::Start;
+use replica::boot::{ForceFlag, Start};
 use replica::data_dir::DataDir;
 use replica::survey::Access;
 use replica::{ConfProposal, Event, Promoter};
@@ -156,15 +156,15 @@ impl World {
     }
 
     /// Starts a member that has usable data, or else its startup recovery.
-    pub(crate) fn boot_healing(&mut self, node: usize, force_new_cluster: bool) {
-        let result = self.resume_or_recover(node, force_new_cluster);
+    pub(crate) fn boot_healing(&mut self, node: usize, force_flag: ForceFlag) {
+        let result = self.resume_or_recover(node, force_flag);
         self.exit_on_error(node, result);
     }
 
-    fn resume_or_recover(&mut self, node: usize, force_new_cluster: bool) -> io::Result<()> {
+    fn resume_or_recover(&mut self, node: usize, force_flag: ForceFlag) -> io::Result<()> {
         let files = self.nodes[node].files();
         let locked = files.try_lock(Access::Write).map_err(io::Error::other)?;
-        match StartupRecovery::resume(&locked, force_new_cluster)? {
+        match StartupRecovery::resume(&locked, force_flag)? {
             Some(Start::Ordinary) if !self.precheck(node, &files)? => {}
             Some(start) => {
                 drop(locked);

@@ -76,17 +76,18 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
 }
 
-/// Members that run with `--force-new-cluster`. Only a restart shows that it was removed since.
+/// Members of etcd that run with `--force-new-cluster`, on which it acts at each start. Only a
+/// restart shows that it was removed since.
 fn forced_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for node in &cluster.reachable {
-        let metrics = node.last.metrics.as_ref().ok();
-        let metric = metrics.and_then(|metrics| metrics.number("etcd_server_force_new_cluster"));
-        if metric == Some(1) || cluster.state.forced_by_flag.contains(&node.member.entry.id) {
+        let acts_once =
+            node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(true));
+        if !acts_once && cluster.state.forced_by_flag.contains(&node.member.entry.id) {
             let name = node.name();
             results.add_finding(
                 Warning,
                 format!("{name} was started with --force-new-cluster"),
-                ["while that is set, every start removes all other members, and can split the cluster"],
+                ["while that is set, every start of etcd removes all other members, and can split the cluster"],
                 [
                     format!("# Remove --force-new-cluster, ETCD_FORCE_NEW_CLUSTER or force-new-cluster in the configuration file of {name}."),
                     format!("# Only then restart {name}, which ends this warning."),

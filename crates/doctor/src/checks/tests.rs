@@ -780,13 +780,16 @@ fn extreme_numbers_do_not_overflow() {
 }
 
 #[test]
-fn a_member_that_was_forced_is_reported_by_its_metric_or_its_command_line() {
-    let by_metric = with_third_member(|observation| {
-        observation.last.metrics = parse_metrics("etcd_server_force_new_cluster 1");
-    });
-    for state in [by_metric, ClusterState { forced_by_flag: vec![3], ..healthy() }] {
-        assert_eq!(findings_of(&state), [("members", Warning)]);
-        assert_eq!(report(&state).findings[0].summary, "m3 was started with --force-new-cluster");
+fn a_forced_member_is_reported_only_if_it_runs_etcd() {
+    for (compiler, expected) in [("go1.26", &[("members", Warning)][..]), ("rustc 1.90", &[])] {
+        let mut state = with_third_member(|observation| {
+            let text = format!("etcd_server_go_version{{server_go_version=\"{compiler}\"}} 1");
+            observation.last.metrics = parse_metrics(&text);
+        });
+        state.forced_by_flag = vec![3];
+        let mut findings = findings_of(&state);
+        findings.retain(|(check, _)| *check == "members");
+        assert_eq!(findings, expected);
     }
 }
 

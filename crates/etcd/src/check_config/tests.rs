@@ -94,27 +94,6 @@ fn the_default_tokens_are_no_problem_and_a_wrong_cost_is_one() {
     assert!(matches!(&problems[..], [only] if only.message.contains("bcrypt")), "{problems:?}");
 }
 
-#[test]
-fn force_new_cluster_is_a_warning_from_every_source() {
-    let scratch = testkit::Scratch::new("forced");
-    let file = scratch.join("etcd.yml");
-    for is_set in [true, false] {
-        std::fs::write(&file, format!("data-dir: unused\nforce-new-cluster: {is_set}\n"))
-            .expect("a file");
-        let variable = vec![("ETCD_FORCE_NEW_CLUSTER".to_owned(), is_set.to_string())];
-        for problems in [
-            check(&[format!("--force-new-cluster={is_set}")], &Vec::new()),
-            check(&[], &variable),
-            check(&[format!("--config-file={}", file.display())], &Vec::new()),
-        ] {
-            let is_warning = |problem: &Problem| {
-                !problem.stops_start && problem.message.contains("--force-new-cluster is set")
-            };
-            assert_eq!(problems.iter().any(is_warning), is_set, "{problems:?}");
-        }
-    }
-}
-
 fn describe(invocation: Result<Invocation, String>) -> String {
     invocation
         .map_or_else(|reason| reason, |parsed| format!("{:?} {:?}", parsed.flags, parsed.variables))

@@ -145,21 +145,6 @@ fn the_data_of_a_newer_release_is_not_healed_or_called_corrupted() {
 }
 
 #[test]
-fn a_forced_start_shows_in_the_log_and_the_metrics() {
-    const METRIC: &str = "etcd_server_force_new_cluster";
-    let scratch = directory("forgotten", &[]);
-    let launch = || Launch::new(&scratch.data());
-    let forced = || launch().env("ETCD_FORCE_NEW_CLUSTER", "true");
-    // A process that has restarted itself ignores the setting, which is still there.
-    let restarted = forced().env("QUORATE_RESTARTS", "1");
-    for (launch, is_set) in [(forced(), true), (restarted, true), (launch(), false)] {
-        let server = serves(&launch);
-        assert_eq!(server.metrics().contains_key(METRIC), is_set);
-        assert_eq!(server.terminate().log().contains("--force-new-cluster is set"), is_set);
-    }
-}
-
-#[test]
 fn authentication_is_not_ignored() {
     let scratch = directory("auth", &[]);
     change(&scratch.data(), &[("auth", "authEnabled", Some("\u{1}"))]);

@@ -5,8 +5,9 @@ use cluster::{Cluster, Version};
 use platform::Disk;
 use raft::Entry;
 
-use super::{Error, Loaded, Opened, Start, State, accepts_learners, force, other_peers};
+use super::{Error, ForceFlag, Loaded, Opened, Start, State, accepts_learners, force, other_peers};
 use crate::Boot;
+use crate::data_dir::StateFile;
 
 impl<D: Disk> Opened<D> {
     /// Starts a member with the state that [`Prepared::open`](super::Prepared::open) has found.
@@ -17,7 +18,12 @@ impl<D: Disk> Opened<D> {
         if !accepts_learners(&state.cluster, self.max_learners) {
             return Err(Error::TooManyLearners);
         }
-        let is_forced = matches!(start, Start::Forced);
+        // Another process may have spent the flag before this one had the lock.
+        let flag = ForceFlag::read(&self.storage.dir, matches!(start, Start::Forced));
+        let is_forced = flag.map_err(|source| {
+            let path = self.storage.dir.state_path(StateFile::Forced);
+            Error::Folder { operation: "open", path, source }
+        })? == ForceFlag::New;
         let forced = if is_forced { Some(force::force_new_cluster(&mut state)?) } else { None };
         let State { mut cluster, hard_state, snapshot, entries, applied, .. } = state;
         cluster.set_max_learners(self.max_learners);

@@ -11,7 +11,7 @@ use raft::{
     SnapshotMetadata,
 };
 use replica::Boot;
-use replica::boot::{self, FirstStart, ForceError, Loaded, Start};
+use replica::boot::{self, FirstStart, ForceError, ForceFlag, Loaded, Start};
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
@@ -324,6 +324,84 @@ fn a_power_failure_during_a_forced_start_loses_no_write() {
                 break;
             }
         }
+    }
+}
+
+/// Takes the steps of a start up to where the member runs. Returns whether it was forced.
+fn start_with_flag(disk: &MemDisk, is_set: bool) -> Option<bool> {
+    let flag = ForceFlag::read(&files(disk), is_set).ok()?;
+    let loaded = restart(disk, &flag.start()).ok()?;
+    let mut writer = loaded.storage.into_writers().ok()?.log;
+    if let Some(forced) = &loaded.forced {
+        forced.write(&mut writer.log, &writer.snapshotter).ok()?;
+    }
+    flag.record(&files(disk)).ok()?;
+    Some(loaded.forced.is_some())
+}
+
+fn one_of_two_voters() -> MemDisk {
+    let mut fixture = Fixture::new(&[member(LOCAL), member(2)], 1);
+    fixture.entries(&[entry(1, None)], 1);
+    fixture.stop()
+}
+
+#[test]
+fn the_flag_forces_again_only_after_a_start_without_it() {
+    let mut disk = one_of_two_voters();
+    for (is_set, is_forced) in
+        [(true, true), (true, false), (true, false), (false, false), (true, true), (true, false)]
+    {
+        assert_eq!(start_with_flag(&disk, is_set), Some(is_forced));
+        disk = disk.crashed_with(Survival::Nothing, |_| 0);
+    }
+    // A second process has read the flag before the first one spent it.
+    assert!(restart(&disk, &Start::Forced).expect("a member").forced.is_none());
+}
+
+#[test]
+fn the_flag_is_spent_only_with_its_changes_wherever_the_power_fails() {
+    for after in 0.. {
+        let disk = one_of_two_voters();
+        disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
+        let has_run = start_with_flag(&disk, true).is_some();
+        for survival in [Survival::Nothing, Survival::All] {
+            let disk = disk.crashed_with(survival, |_| 0);
+            let is_forced = start_with_flag(&disk, true).expect("a member");
+            assert!(!(has_run && is_forced), "{after}");
+            let loaded = restart(&disk, &Start::Ordinary).expect("a member");
+            let Boot::Restart { hard_state, .. } = loaded.boot else { panic!("begins") };
+            assert_eq!(hard_state.commit, 2, "the removal is committed once, {after}");
+        }
+        if has_run {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_forced_start_needs_no_segment_before_the_newest_snapshot() {
+    for has_uncommitted_snapshot in [false, true] {
+        let mut fixture = Fixture::new(&[member(LOCAL), member(2)], 8);
+        for index in 1..=9 {
+            fixture.entries(&[Entry { data: vec![7; 40_000].into(), ..entry(index, None) }], index);
+        }
+        let conf_state = voters(&[LOCAL, 2]);
+        let metadata = SnapshotMetadata { index: 8, term: 1, conf_state: conf_state.clone() };
+        let snapshotter = Snapshotter::new(fixture.disk.clone(), Path::new(SNAP_DIR));
+        snapshotter.save(&Snapshot { metadata, data: "members".into() }).expect("saved");
+        for index in [8].into_iter().chain(has_uncommitted_snapshot.then_some(20)) {
+            let record = SnapshotRecord { index, term: 1, conf_state: Some(conf_state.clone()) };
+            fixture.log.save_snapshot(&record).expect("recorded");
+        }
+        let disk = fixture.stop();
+        let names = disk.list(Path::new(WAL_DIR)).expect("a directory");
+        disk.remove(&Path::new(WAL_DIR).join(&names[0])).expect("purged");
+        let segment = disk.open(&Path::new(WAL_DIR).join(&names[1]), Open::ReadWrite);
+        segment.expect("a segment").write_all_at(b"XXXX", 5000).expect("damaged");
+        assert_eq!(start_with_flag(&disk, true), Some(true), "{has_uncommitted_snapshot}");
+        let loaded = restart(&disk, &Start::Ordinary).expect("a member");
+        let Boot::Restart { hard_state, .. } = loaded.boot else { panic!("begins") };
+        assert_eq!(hard_state.commit, 10);
     }
 }
 

@@ -10,7 +10,6 @@ pub struct LaunchOptions {
     pub(crate) debug_endpoints: DebugEndpoints,
     pub(crate) extra_settings: ExtraSettings,
     pub(crate) reports_to_systemd: bool,
-    pub(crate) has_forced_setting: bool,
     /// Whether the member reserves little disk space and address space, as those of tests do.
     pub(crate) has_small_files: bool,
 }
@@ -44,13 +43,5 @@ impl LaunchOptions {
     #[must_use]
     pub fn reporting_to_systemd(self, reports: bool) -> Self {
         Self { reports_to_systemd: reports, ..self }
-    }
-
-    /// With `true`, the metrics show `--force-new-cluster` even if this launch does not act on it.
-    /// A process that restarts itself ignores that setting, but the operator's next start will not.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_forced_setting(self, has_forced_setting: bool) -> Self {
-        Self { has_forced_setting, ..self }
     }
 }

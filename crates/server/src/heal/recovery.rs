@@ -9,7 +9,7 @@ use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
 use heal::{Blocker, HealFiles, Join, Precheck, Round, StartupConfig, StartupRecovery, Step};
 use platform::{Clock, Disk, File, OsClock, OsDisk, Throttle, fs};
-use replica::boot::Start;
+use replica::boot::{ForceFlag, Start};
 use replica::data_dir::{DataDir, StateFile};
 use replica::survey::{Access, Locked, Refusal};
 use settings::ExtraSettings;
@@ -61,6 +61,7 @@ pub(super) fn admit(
     tls: &Tls,
     files: &DataDir<OsDisk>,
     report: &StartReport,
+    force_flag: ForceFlag,
 ) -> Result<Start, StartFailure> {
     report.working("self-heal: checking the data directory");
     let to_launch_error = |err| disk_error(files, err);
@@ -73,11 +74,10 @@ pub(super) fn admit(
     if let Some(newer) = locked.newer_version() {
         return Err(Refusal::Newer(newer).into());
     }
-    let resumed_mode =
-        StartupRecovery::resume(&locked, config.force_new_cluster).map_err(to_launch_error)?;
-    if config.force_new_cluster && !matches!(resumed_mode, Some(Start::Forced)) {
+    let resumed_mode = StartupRecovery::resume(&locked, force_flag).map_err(to_launch_error)?;
+    if force_flag == ForceFlag::New && !matches!(resumed_mode, Some(Start::Forced)) {
         warn!(
-            advice = "remove the flag. To force a new cluster from this data all the same, start once without --self-heal",
+            advice = "to force a new cluster from this data all the same, start once without --self-heal",
             "self-heal: ignoring --force-new-cluster, because this member has no sound data"
         );
     }

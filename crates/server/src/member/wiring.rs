@@ -168,6 +168,9 @@ impl LaunchContext<'_> {
         let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
         let monitor = features.start(shared, &components, &peers)?;
         components.write_forced_cluster()?;
+        let files = self.config.files();
+        let recorded = self.force_flag.record(&files);
+        recorded.map_err(|err| LaunchError::data_dir("write to", &files.member_dir(), err))?;
         let (threads, to_watch) = components.start_stages(shared, publisher, peers, monitor)?;
         let access_log = threads.reporters.access_log_queue();
         match threads::client_io::start(shared, to_watch, forwarder, readers, tracer, access_log) {

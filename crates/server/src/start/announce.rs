@@ -7,10 +7,8 @@ use std::time::Duration;
 use cluster::{Cluster, hex};
 use daemon::log::List;
 use gotext::std_duration;
-use metrics::Metrics;
 use platform::{Disk, OsDisk, Resources};
-use prometheus::IntGauge;
-use replica::data_dir::MEMBER;
+use replica::data_dir::{MEMBER, StateFile};
 use tracing::{info, warn};
 
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};
@@ -180,12 +178,13 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
     );
 }
 
-/// Adds the metric `etcd_server_force_new_cluster`, which `etcdctl doctor` reads.
-pub(crate) fn force_new_cluster(metrics: &Metrics) {
-    let help = "1 if this member was started with --force-new-cluster.";
-    let gauge = IntGauge::new("etcd_server_force_new_cluster", help).expect("the name is valid");
-    gauge.set(1);
-    metrics.show(vec![Box::new(gauge)]);
+/// Logs that `--force-new-cluster` is left over from the last start.
+pub(crate) fn spent_force_flag(config: &Config) {
+    info!(
+        path = %config.files().state_path(StateFile::Forced).display(),
+        advice = "to force a new cluster again, stop this member, delete that file, and start it. A start without the flag also deletes the file",
+        "ignoring --force-new-cluster, which acts once, and was already set at the last start"
+    );
 }
 
 /// Logs the host's resource limits.

@@ -76,10 +76,11 @@ impl World {
         }
     }
 
-    /// Only the operator forces a new cluster, and that keeps all acknowledged writes of the WAL.
-    pub(super) fn check_force_new_cluster(&mut self, node: usize, restarts_itself: bool) {
-        if restarts_itself {
-            self.report_violation(node, "forces a new cluster when it restarts itself".to_owned());
+    /// The flag acts once, and keeps all acknowledged writes of the WAL. `had_flag` says that the
+    /// last process on this volume had it, too.
+    pub(super) fn check_force_new_cluster(&mut self, node: usize, had_flag: bool) {
+        if had_flag {
+            self.report_violation(node, "forces a new cluster again with the same flag".to_owned());
         }
         let logged = &self.nodes[node].deployment.logged_before_force;
         let lost = &(logged & &self.operator.acks.acknowledged()) - &self.served_by(node);

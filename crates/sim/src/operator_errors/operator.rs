@@ -6,6 +6,7 @@ use bytes::Bytes;
 use cluster::{Cluster, Member, member_id, promote_context};
 use platform::MemDisk;
 use raft::ConfChangeType;
+use replica::boot::ForceFlag;
 
 use super::safety::LossCauses;
 use super::writes::{Acknowledgements, WriteIds};
@@ -49,10 +50,10 @@ pub struct Deployment {
     pub(crate) state_is_existing: bool,
     /// The nodes in `--initial-cluster`, if they are not the initial members.
     pub(crate) initial_nodes: Option<Vec<usize>>,
-    /// Whether `--force-new-cluster` is in the configuration, and whether the process was started
-    /// with it.
+    /// Whether `--force-new-cluster` is in the configuration.
     pub(crate) force_in_config: bool,
-    pub(super) runs_forced: bool,
+    /// What that flag has meant for the last start.
+    pub(crate) force_flag: Option<ForceFlag>,
     /// The writes that the WAL had before the last forced start.
     pub(super) logged_before_force: WriteIds,
     /// Whether the next start is a restart by self-healing, and not by the supervisor.
@@ -104,6 +105,8 @@ pub(super) struct VolumeMetadata {
     /// confirmed yet.
     pub(super) is_copied: bool,
     pub(super) is_restored: bool,
+    /// Whether the last process on it had `--force-new-cluster`.
+    pub(super) has_run_with_force: bool,
 }
 
 impl World {

@@ -2,8 +2,7 @@
 //! member ID, and a supervisor restarts the process whenever it exits.
 
 use cluster::{Cluster, Member};
-use known_bugs::known_bug;
-use replica::boot::Start;
+use replica::boot::{ForceFlag, Start};
 
 use super::operator::member_at;
 use super::volume;
@@ -26,15 +25,18 @@ impl World {
         })
     }
 
-    /// Whether the next startup has `--force-new-cluster`. A binary that restarts itself drops the
-    /// flag.
-    pub(crate) fn take_force_flag(&mut self, node: usize) -> bool {
+    /// Decides what `--force-new-cluster` means for the next startup. A binary that restarts itself
+    /// keeps the flags that it has had.
+    pub(crate) fn read_force_flag(&mut self, node: usize) -> Result<ForceFlag, Exit> {
+        let files = self.nodes[node].files();
         let deployment = &mut self.nodes[node].deployment;
-        if known_bug!("heal-repeats-force-new-cluster") && deployment.restarts_itself {
-            return deployment.runs_forced;
-        }
-        deployment.runs_forced = deployment.force_in_config && !deployment.restarts_itself;
-        deployment.runs_forced
+        let is_set = match deployment.restarts_itself {
+            true => deployment.force_flag.is_some_and(|flag| flag != ForceFlag::Unset),
+            false => deployment.force_in_config,
+        };
+        let flag = ForceFlag::read(&files, is_set).map_err(|err| Exit::Disk(err.to_string()))?;
+        deployment.force_flag = Some(flag);
+        Ok(flag)
     }
 
     /// Processes the flags as the server does before it opens its files. Returns whether it forces
@@ -96,9 +98,11 @@ impl World {
             host.deployment.end_replacement();
         }
         self.operator.node_by_id.insert(process.id, host.clone_of.unwrap_or(node));
-        let restarts_itself = std::mem::take(&mut host.deployment.restarts_itself);
+        host.deployment.restarts_itself = false;
+        let has_flag = host.deployment.force_flag.is_some_and(|flag| flag != ForceFlag::Unset);
+        let had_flag = std::mem::replace(&mut host.deployment.volume.has_run_with_force, has_flag);
         if is_forced {
-            self.check_force_new_cluster(node, restarts_itself);
+            self.check_force_new_cluster(node, had_flag);
             self.record_loss(node);
             self.track_losses(|world| {
                 let dropped = &world.operator.acks.sent() - &world.served_by(node);

@@ -131,14 +131,12 @@ impl World {
         if let Err(exit) = self.complete_failover(node) {
             return self.handle_exit(node, &exit);
         }
-        let force_new_cluster = self.take_force_flag(node);
-        if self.heals(node) {
-            self.boot_healing(node, force_new_cluster);
-        } else {
-            self.start_process(
-                node,
-                if force_new_cluster { &Start::Forced } else { &Start::Ordinary },
-            );
+        match self.read_force_flag(node) {
+            Err(exit) => self.handle_exit(node, &exit),
+            Ok(flag) if self.heals(node) => self.boot_healing(node, flag),
+            Ok(flag) => {
+                self.start_process(node, &flag.start());
+            }
         }
     }
 
@@ -188,6 +186,9 @@ impl World {
             if heals {
                 boot::check_pages(start, process.reader.backend())
                     .map_err(|error| Exit::Disk(error.to_string()))?;
+            }
+            if let Some(flag) = host.deployment.force_flag {
+                flag.record(&host.files()).map_err(|error| Exit::Disk(error.to_string()))?;
             }
             Ok(process)
         });
