@@ -100,7 +100,8 @@ struct PollRound {
     queried_urls: BTreeSet<String>,
     pending_requests: usize,
     sightings: Sightings,
-    successor: Option<Successor>,
+    /// What each response of a successor has said.
+    successors: Vec<Successor>,
     voter_report: Option<SuccessorReport>,
 }
 
@@ -364,17 +365,14 @@ impl FailoverDetector {
             Some(MembersResponse { cluster, .. }) => {
                 let detected =
                     Successor::recognize(local_cluster, &cluster, &url, self.successor.as_ref());
-                if let Some(detected) = detected {
-                    // Clients do not wait for the end of the round.
+                if let Some(mut detected) = detected {
                     round.sightings.other_ids.insert(url, cluster.id());
-                    let successor = self.successor.get_or_insert_with(|| detected.clone());
-                    successor.weigh(local_cluster, &round.sightings, false);
-                    if round
-                        .successor
-                        .as_ref()
-                        .is_none_or(|best| detected.takes_precedence_over(best))
+                    round.successors.push(detected.clone());
+                    // Clients do not wait for the end of the round.
+                    detected.weigh(local_cluster, &round.sightings, false);
+                    if self.successor.as_ref().is_none_or(|known| detected.is_better_proven(known))
                     {
-                        round.successor = Some(detected);
+                        self.successor = Some(detected);
                     }
                 }
             }
@@ -451,10 +449,14 @@ impl FailoverDetector {
                 || (is_unfenced && !stored.has_member_of(local_cluster))
         };
         let earlier_successor = self.successor.take().filter(|stored| !is_obsolete(stored));
-        self.successor = round.successor.or(earlier_successor);
-        if let Some(successor) = &mut self.successor {
-            successor.weigh(local_cluster, &round.sightings, true);
-        }
+        let earlier_successor = earlier_successor.filter(|_| round.successors.is_empty());
+        let candidates = round.successors.into_iter().chain(earlier_successor);
+        let weighed = candidates.map(|mut candidate| {
+            candidate.weigh(local_cluster, &round.sightings, true);
+            candidate
+        });
+        self.successor = weighed
+            .reduce(|best, next| if next.takes_precedence_over(&best) { next } else { best });
     }
 
     /// Whether this member stops serving if the voter at this URL knows of a successor.

@@ -26,7 +26,7 @@ pub struct Successor {
 
 /// Whether a successor has had a majority, and so may have acknowledged writes. A failover that was
 /// interrupted before that can be abandoned.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Majority {
     #[default]
@@ -99,6 +99,11 @@ impl Successor {
         matches!(self.majority, Majority::Possible | Majority::Seen)
     }
 
+    /// Whether its majority has been seen, and that of `other` has not.
+    pub(crate) fn is_better_proven(&self, other: &Self) -> bool {
+        self.majority == Majority::Seen && other.majority != Majority::Seen
+    }
+
     /// Concludes from a round whether it has had a majority. Silence counts only once the round
     /// `has_ended`, and never overturns an earlier conclusion.
     pub(crate) fn weigh(&mut self, local_cluster: &Cluster, seen: &Sightings, has_ended: bool) {
@@ -131,13 +136,20 @@ impl Successor {
         self.voters.values().flatten()
     }
 
-    /// Whether this record is to be kept rather than `other`.
+    /// Whether this record is to be kept rather than `other`. An abandoned failover can respond
+    /// beside the one that has replaced it.
     pub(crate) fn takes_precedence_over(&self, other: &Self) -> bool {
         let known_voter_count =
             |successor: &Self| successor.voters.keys().filter(|id| **id != UNKNOWN_ID).count();
-        succeeds(self.cluster_id, other.cluster_id)
-            || (self.cluster_id == other.cluster_id
-                && known_voter_count(self) > known_voter_count(other))
+        if self.cluster_id == other.cluster_id {
+            return known_voter_count(self) > known_voter_count(other);
+        }
+        match (self.may_have_served(), other.may_have_served()) {
+            (true, false) => true,
+            (false, true) => false,
+            _ if succeeds(other.cluster_id, self.cluster_id) => false,
+            _ => succeeds(self.cluster_id, other.cluster_id) || self.majority > other.majority,
+        }
     }
 
     /// Whether one of its voters has a peer URL of the local member of `local_cluster`.

@@ -235,6 +235,21 @@ fn a_voter_follows_the_outcome_of_an_interrupted_failover() {
 }
 
 #[test]
+fn an_abandoned_failover_does_not_hide_the_one_that_has_replaced_it() {
+    let second_id = successor_id(OLD, u64::MAX);
+    for (abandoned, others) in [(2, [3, 4]), (3, [2, 4]), (4, [2, 3])] {
+        for responders in [&others[..1], &others] {
+            let mut scenario = voter_that_finds(&[abandoned], &others, &[]);
+            scenario.answers.retain(|other, _| *other == url(abandoned));
+            responders.iter().for_each(|id| scenario.run(*id, listing(second_id, &others, &[])));
+            scenario.round();
+            assert!(scenario.is_superseded(), "{abandoned} {responders:?}");
+            assert_eq!(scenario.detector.successor_id(), Some(second_id));
+        }
+    }
+}
+
+#[test]
 fn a_voter_does_not_wait_for_silent_members_once_it_has_seen_a_majority() {
     let mut scenario = Scenario::new(1, old());
     [2, 3].into_iter().for_each(|id| scenario.run(id, listing(new_id(), &[2, 3, 4], &[])));
