@@ -273,7 +273,7 @@ pub enum ReadDelay {
 #[derive(Debug, Default)]
 pub struct Persist {
     /// A snapshot from the leader. It must be saved as a `.snap` file and recorded before anything
-    /// else is written. It comes without entries.
+    /// else is written. Any `entries` follow it.
     pub snapshot: Option<raft::Snapshot>,
     /// The hard state, if it has changed.
     pub hard_state: Option<raft::HardState>,

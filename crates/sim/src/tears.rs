@@ -65,7 +65,8 @@ impl Scenario {
         plan.settings.pre_vote = true;
         plan.settings.catchup_entries = 2;
         plan.settings.cache_bytes = 1 << 20;
-        plan.settings.snapshot_count = if self == Self::Snapshots { 10 } else { 10_000 };
+        // The leader appends after its own last snapshot, which should be the one that it sends.
+        plan.settings.snapshot_count = if self == Self::Snapshots { 0 } else { 10_000 };
         run::run_plan(seed, plan, rng, options)
     }
 }
@@ -103,7 +104,7 @@ impl World {
 
     fn tear_snapshot(&mut self, victim: usize) {
         self.kill(victim);
-        let missed = self.observer.applied_index() + 30;
+        let missed = self.observer.applied_index() + 10;
         self.write_until("write", |world| world.observer.applied_index() > missed);
         // Heartbeat responses that arrive after the transfer make the leader append at once.
         for other in (0..self.nodes.len()).filter(|node| *node != victim) {

@@ -57,8 +57,9 @@ pub fn prepare<D: Disk>(dir: &DataDir<D>, start: &Start) -> Result<Prepared<D>, 
 // DIFF(etcd): etcd fsyncs only `member`.
 fn sync_data_dir<D: Disk>(dir: &DataDir<D>, is_first_start: bool) -> Result<(), Error> {
     let levels = if is_first_start { usize::MAX } else { 3 };
-    let synced = dir.disk.sync_parents(&dir.snap_dir(), levels);
-    synced.map_err(|source| Error::Folder { operation: "sync", path: dir.path.clone(), source })
+    let path = dir.snap_dir();
+    let synced = dir.disk.sync_parents(&path, levels);
+    synced.map_err(|source| Error::Folder { operation: "sync the parents of", path, source })
 }
 
 /// Returns the verdict on a data directory, unless the start is a forced one that could not serve.

@@ -82,6 +82,10 @@ impl Replica {
             HardState { term: message.term, vote: message.vote, commit: message.commit };
         let hard_state = Some(hard_state).filter(|state| !state.is_empty());
         let previous_hard_state = self.node.storage().hard_state();
+        // A restart may have raised the commit index without a write. A membership change relies on
+        // the stored one.
+        let has_change = || message.entries.iter().any(|entry| entry.entry_type.is_conf_change());
+        let hard_state = hard_state.or_else(|| has_change().then_some(previous_hard_state));
         let mut changes_term_or_vote = hard_state.is_some_and(|state| {
             state.term != previous_hard_state.term || state.vote != previous_hard_state.vote
         });

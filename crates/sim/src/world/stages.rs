@@ -87,6 +87,8 @@ impl World {
             }
         } else if stage == Stage::Disk && self.latency.is_some() {
             work = Some(Work { inputs: self.nodes[node].inputs_in_fsync, time_per_entry: 0 });
+        } else if stage == Stage::Consensus && self.nodes[node].is_tear_due {
+            work = Some(Work { inputs: usize::MAX, time_per_entry: 0 });
         }
         self.nodes[node].is_stage_scheduled[stage as usize] = false;
         let Work { inputs: batch, time_per_entry } =
