@@ -106,7 +106,7 @@ groups:
   - name: etcd-integrity
     rules:
       - alert: EtcdCorrupt
-        expr: max by (job, namespace, service, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"}) == 1
+        expr: max by (job, namespace, service, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"} or etcd_server_data_outvoted) == 1
         labels: {severity: critical}
         annotations:
           summary: "The data of member {{ $labels.server_id }} of {{ or $labels.service $labels.job }} differs from that of the others. Replace the member."

@@ -16,7 +16,8 @@ for end in tail head; do
     wrong=$(etcdctl member list | "$end" -n 1 | sed 's/.*, n\(.\),.*/\1/')
     alter "$wrong"
     run "$wrong"
-    up "$wrong"
+    eventually finds "n$wrong has stopped serving"
+    logs "$wrong" "etcdctl member remove $(member_id 1 "$wrong")"
     eventually finds "the data of n$wrong differs"
     raise_alarm CORRUPT "$(field MemberID ctl "$wrong" endpoint status)"
     eventually finds CORRUPT

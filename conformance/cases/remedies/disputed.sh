@@ -7,9 +7,8 @@ add_standby 3
 serves 3
 alter 3
 run 3 --standby
-up 3
+eventually finds 'n3 has stopped serving'
 ETCDCTL_ENDPOINTS=$(client_url 3) fails etcdctl standby move --yes --allow-fewer
-expect 'the data of n3 differs' follow doctor
 eventually etcdctl member remove "$(member_id 1 3)"
 
 alter 2

@@ -151,8 +151,13 @@ impl<'a> Cluster<'a> {
     /// may have the only good copy.
     fn replacement_steps(&self, member: &Member) -> Vec<String> {
         let target = self.reachable.iter().find(|node| node.member.entry.id == member.entry.id);
-        let save_command =
-            target.map(|node| node.command(&format!("snapshot save {:x}.db", member.entry.id)));
+        let save_command = target.map(|node| {
+            if member.observation.as_ref().is_ok_and(crate::state::is_outvoted) {
+                return "# It gives no snapshot, so copy its data directory once it has exited."
+                    .to_owned();
+            }
+            node.command(&format!("snapshot save {:x}.db", member.entry.id))
+        });
         let caution = format!(
             "# {} may be the one that is right, above all if the cluster has had members of both etcd and quorate. Save its data, and compare its keys with the others':",
             member.name()

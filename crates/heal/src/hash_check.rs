@@ -1,13 +1,12 @@
-//! The periodic hash check, which verifies a member's database pages and compares its hashes with
-//! those of the voters.
+//! The hash check of self-healing: a [`Comparison`] with the voters, together with a check of the
+//! member's database pages and the voters' status reports.
 
 use std::collections::BTreeMap;
 
 use cluster::Cluster;
-use cluster::hashes::majority;
 use mvcc::KvHash;
 use replica::boot::check_all_pages;
-use replica::to_hash;
+use replica::comparison::{Comparison, Response, Verdict, Vote, Votes, has_no_keys, to_hash};
 
 use crate::peer_report::{LocalState, Relation};
 use crate::{PeerHash, PeerReport, PeerResponses};
@@ -47,18 +46,14 @@ fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, St
 /// such a hash can differ from the one that the same data has for the same revisions before the
 /// compaction.
 fn is_of_compaction_without_keys(reader: &mvcc::Reader, hash: KvHash) -> bool {
-    reader.compaction_hashes().last() == Some(&hash) && has_no_keys(reader, hash.revision)
+    reader.compaction_hashes().last() == Some(&hash)
+        && has_no_keys(reader, hash.revision).unwrap_or(false)
 }
 
 /// Whether a compaction at the revision of this hash may record a different hash for the same data.
 pub(crate) fn may_change_by_compaction(reader: &mvcc::Reader, hash: KvHash) -> bool {
-    (1..hash.revision).contains(&hash.compact_revision) && has_no_keys(reader, hash.revision)
-}
-
-fn has_no_keys(reader: &mvcc::Reader, revision: i64) -> bool {
-    let all_keys =
-        mvcc::RangeArgs { range_end: b"\0", revision, count_only: true, ..Default::default() };
-    reader.range(&all_keys, |_| {}).is_ok_and(|range| range.count == 0)
+    (1..hash.revision).contains(&hash.compact_revision)
+        && has_no_keys(reader, hash.revision).unwrap_or(false)
 }
 
 /// The result of a hash check. Only voters count, because a learner has just copied the leader's
@@ -78,6 +73,17 @@ pub enum HashCheckResult {
     Diverged,
     /// The database has a corrupted page, or was deleted.
     Corrupted,
+}
+
+impl From<Verdict> for HashCheckResult {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Unknown => Self::Unknown,
+            Verdict::Confirmed => Self::Confirmed,
+            Verdict::Disputed => Self::Disputed,
+            Verdict::Outvoted => Self::Outvoted,
+        }
+    }
 }
 
 impl HashCheckResult {
@@ -137,7 +143,7 @@ impl HashCheck {
             return HashCheckResult::Corrupted;
         }
         let mut results = (0..self.hashes.len())
-            .map(|position| compare_with_majority(&self.votes(position), cluster));
+            .map(|position| HashCheckResult::from(self.votes(position).verdict(cluster)));
         // Only the first comparison covers the present data, so the others cannot confirm it.
         let first = results.next().unwrap_or(HashCheckResult::Unknown);
         // The hash of leases, users and roles counts only if a majority contradicts it: in etcd
@@ -185,26 +191,19 @@ impl HashCheck {
         self.hashes.iter().any(|local| to_hash(*local).contradicts(to_hash(earlier)))
     }
 
-    /// The comparable responses for the requested revision at position `position`. `None` stands
-    /// for a member that has caught up and still lacks it.
-    fn votes(&self, position: usize) -> Votes<Option<u32>> {
-        let local = to_hash(self.hashes[position]);
-        let vote = |peer: &PeerResponses| match peer.hashes.get(position).copied()?? {
-            PeerHash::Known(hash) if local.is_comparable(to_hash(hash)) => Some(Some(hash.hash)),
-            PeerHash::Future if peer.is_current => Some(None),
-            // The peer has no vote.
-            PeerHash::Known(_) | PeerHash::Future | PeerHash::Compacted => None,
-        };
-        let others = self.peer_responses.iter().filter_map(|(id, peer)| Some((*id, vote(peer)?)));
-        Votes { local: Some(local.value), others: others.collect() }
+    /// The votes for the requested revision at `position`.
+    fn votes(&self, position: usize) -> Votes<Vote> {
+        let mut comparison = Comparison::of(self.hashes[position]);
+        comparison.responses.extend(self.peer_responses.iter().filter_map(|(id, peer)| {
+            Some((*id, Response::new(peer.hashes.get(position).copied()??, peer.is_current)))
+        }));
+        comparison.votes()
     }
 
     /// Whether this member has a hash that a majority contradicts.
     pub(crate) fn is_outvoted_on(&self, hash: KvHash, cluster: &Cluster) -> bool {
         let position = self.hashes.iter().position(|local| *local == hash);
-        position.is_some_and(|position| {
-            compare_with_majority(&self.votes(position), cluster) == HashCheckResult::Outvoted
-        })
+        position.is_some_and(|position| self.votes(position).verdict(cluster) == Verdict::Outvoted)
     }
 
     fn compare_tables(&self, cluster: &Cluster) -> HashCheckResult {
@@ -213,7 +212,7 @@ impl HashCheck {
             let tables = peer.peer_report.as_ref()?.tables?;
             tables.is_comparable(&local).then_some((*id, tables.hash))
         });
-        compare_with_majority(&Votes { local: local.hash, others: others.collect() }, cluster)
+        Votes { local: local.hash, others: others.collect() }.verdict(cluster).into()
     }
 
     /// Whether a majority of the voters stands in this relation to the member.
@@ -319,24 +318,6 @@ impl HashCheck {
         let is_unanimous =
             votes.iter().all(|votes| votes.others.values().all(|vote| *vote == votes.local));
         is_unanimous && alarmed_members.all(|member| has_responded(member.id))
-    }
-}
-
-/// Comparable hashes: this member's, and those of others by ID.
-struct Votes<T> {
-    local: T,
-    others: BTreeMap<u64, T>,
-}
-
-fn compare_with_majority<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> HashCheckResult {
-    let local = &votes.local;
-    let vote = |id| if id == cluster.local_id() { Some(local) } else { votes.others.get(&id) };
-    let voter_hashes = || cluster.voters().filter_map(|voter| Some((voter.id, vote(voter.id)?)));
-    match majority(voter_hashes(), cluster.voters().count()) {
-        Some(winner) if winner == local => HashCheckResult::Confirmed,
-        Some(_) => HashCheckResult::Outvoted,
-        None if voter_hashes().all(|(_, vote)| vote == local) => HashCheckResult::Unknown,
-        None => HashCheckResult::Disputed,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Monitors a running member: schedules its periodic hash checks, and says what is due.
+//! Monitors a running member: drives its [`Comparator`] with hash checks, and says what is due.
 
 mod findings;
 mod journal_keeper;
@@ -15,6 +15,7 @@ use mvcc::KvHash;
 use platform::Disk;
 use raft::Message;
 use replica::boot::Start;
+use replica::comparison::{Comparator, Marker, Standing};
 use replica::data_dir::DataDir;
 use replica::{ConfProposal, Event, MemberType};
 use shell::MemberWords;
@@ -25,8 +26,8 @@ use self::snapshots::HeldSnapshots;
 use crate::journal::Stage;
 use crate::{Blocker, HashCheckResult, HealFiles, History, Loss, Status};
 
-/// The minimum delay before an inconclusive hash check, or a promotion, is retried.
-const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The delay before a promotion is retried.
+const PROMOTION_BACKOFF: Duration = Duration::from_secs(1);
 /// How many times the backoff between inconclusive hash checks doubles.
 const DOUBLINGS_MAX: u32 = 4;
 /// How long a member runs on corrupted data after a stop that has not led to a repair. The time
@@ -90,13 +91,11 @@ pub struct Monitor<D> {
     journal: JournalKeeper<D>,
     options: MonitorOptions,
     status: Status,
-    /// When the next hash check is due, or when the running one began.
-    hash_check_at: Duration,
+    comparator: Comparator,
+    marker: Marker<D>,
     promotion_at: Duration,
     /// The member does not stop before this time.
     earliest_stop: Duration,
-    /// The number of consecutive inconclusive hash checks.
-    retries: u32,
     /// The revision of the running hash check.
     revision: i64,
     /// Whether the last hash check found the data correct, although a majority has different data.
@@ -132,6 +131,7 @@ impl<D: Disk> Monitor<D> {
     /// # Errors
     /// If the disk fails.
     pub fn new(files: DataDir<D>, options: MonitorOptions, start: &Start) -> io::Result<Self> {
+        let marker = Marker::load(files.clone());
         let mut keeper = JournalKeeper::load(HealFiles(files))?;
         let journal = &mut keeper.desired;
         journal.meta.has_known_origin |= matches!(start, Start::Founder | Start::First(_));
@@ -146,10 +146,10 @@ impl<D: Disk> Monitor<D> {
             journal: keeper,
             options,
             status: Status { is_dry_run: options.is_dry_run, ..Status::default() },
-            hash_check_at: Duration::ZERO,
+            comparator: Comparator::new(marker.standing()),
+            marker,
             promotion_at: Duration::ZERO,
             earliest_stop,
-            retries: 0,
             revision: 0,
             is_correct_minority: false,
             was_correct_minority: false,
@@ -166,6 +166,11 @@ impl<D: Disk> Monitor<D> {
     /// predecessor's vote.
     pub fn may_serve(&self, cluster: &Cluster) -> bool {
         !self.journal.is_provisional_on_disk() && !awaits_promotion(cluster)
+    }
+
+    /// What the hash checks have shown about the member's data.
+    pub fn standing(&self) -> Standing {
+        self.comparator.standing()
     }
 
     /// Why the last write of the journal has failed, if it has. Polls retry it.
@@ -272,10 +277,13 @@ impl<D: Disk> Monitor<D> {
         }
     }
 
-    /// Makes the next hash check due, for example because a snapshot has replaced the data.
-    pub fn check_soon(&mut self) {
-        self.hash_check_at = Duration::ZERO;
-        self.retries = 0;
+    /// Records that a snapshot has replaced the data.
+    pub fn on_snapshot(&mut self) {
+        self.comparator.on_snapshot();
+    }
+
+    fn check_soon(&mut self) {
+        self.comparator.compare_soon();
     }
 
     /// Returns what is due. Called several times a second.
@@ -302,7 +310,7 @@ impl<D: Disk> Monitor<D> {
             && !self.options.is_dry_run
             && uptime >= self.promotion_at;
         if may_promote && awaits_promotion(cluster) {
-            self.promotion_at = uptime + 4 * RETRY_BACKOFF;
+            self.promotion_at = uptime + PROMOTION_BACKOFF;
             // The hash check's linearizable read has shown that this learner is ready.
             let promotion = ConfProposal::promotion(cluster.local_id(), 0);
             let promotion = ConfProposal { needs_ready_learner: false, ..promotion };
@@ -320,14 +328,13 @@ impl<D: Disk> Monitor<D> {
             || is_corrupted
             || self.rejected_at.is_some()
             || !self.snapshots.messages.is_empty();
-        if uptime >= self.hash_check_at && may_check {
+        if may_check && self.comparator.begin_if_due(uptime) {
             return Ok(Some(self.start_hash_check(state)));
         }
         Ok(None)
     }
 
     fn start_hash_check(&mut self, state: MemberState<'_>) -> Action {
-        self.hash_check_at = state.uptime;
         self.revision = state.reader.current_revision();
         let mut revisions = revisions_to_compare(self.revision, state);
         let is_unconfirmed =
@@ -351,22 +358,18 @@ impl<D: Disk> Monitor<D> {
         if self.options.is_dry_run { Ok(()) } else { updated }
     }
 
-    /// Sets the time of the next hash check. The retry delay grows with the duration of a hash
-    /// check, so that members with a large database do not hash all the time.
+    /// Sets the time of the next hash check.
     fn schedule_hash_check(&mut self, now: Duration, result: HashCheckResult, was_healthy: bool) {
-        let elapsed = now.saturating_sub(self.hash_check_at);
-        let retries = self.retries;
-        self.retries = 0;
         let interval = self.options.interval;
-        let delay = match result {
-            HashCheckResult::Confirmed if self.alarms.is_empty() => interval,
-            HashCheckResult::Outvoted | HashCheckResult::Corrupted if was_healthy => RETRY_BACKOFF,
-            _ => {
-                self.retries = DOUBLINGS_MAX.min(retries + 1);
-                interval.min(elapsed.max(RETRY_BACKOFF) * (1 << retries))
+        match result {
+            HashCheckResult::Confirmed if self.alarms.is_empty() => {
+                self.comparator.rest(now, interval);
             }
-        };
-        self.hash_check_at = now.saturating_add(delay);
+            HashCheckResult::Outvoted | HashCheckResult::Corrupted if was_healthy => {
+                self.comparator.repeat(now);
+            }
+            _ => self.comparator.back_off(now, interval, DOUBLINGS_MAX),
+        }
     }
 }
 

@@ -4,21 +4,10 @@ use apply::TablesHash;
 use cluster::Cluster;
 use known_bugs::known_bug;
 use mvcc::KvHash;
-use replica::to_hash;
+use replica::comparison::{PeerHash, to_hash};
 use serde::{Deserialize, Serialize};
 
 use crate::History;
-
-/// A peer's response to a hash request for a revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PeerHash {
-    /// Its hash.
-    Known(KvHash),
-    /// It has compacted the revision.
-    Compacted,
-    /// It does not have the revision yet.
-    Future,
-}
 
 /// The status report of a member with self-healing. etcd has no such endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

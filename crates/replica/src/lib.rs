@@ -17,12 +17,12 @@ mod apply_progress;
 mod backlog;
 mod ballast;
 pub mod boot;
+pub mod comparison;
 pub mod data_dir;
 mod disk_writer;
 mod forwarded;
 pub mod founding;
 pub mod handshake;
-mod hashes;
 mod held_appends;
 pub mod index_cache;
 mod install;
@@ -50,7 +50,6 @@ pub use ballast::{Ballast, DiskFullAction};
 pub use disk_writer::{
     DiskError, DiskInput, DiskProgress, DiskWriter, Preallocation, PurgeOptions,
 };
-pub use hashes::to_hash;
 pub use install::{InstallError, Installed, install_database};
 pub use log_writer::LogWriter;
 pub use member_type::{MemberType, has_added_itself};

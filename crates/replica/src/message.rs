@@ -128,6 +128,8 @@ pub enum Event {
     /// This member's data is suspect, and that of these voters is not. It transfers leadership to
     /// one of them.
     Outvoted(Vec<u64>),
+    /// The comparisons with the other members have shown this about the member's data.
+    Compared(crate::comparison::Standing),
     /// Stop accepting proposals, and transfer leadership if another member can take it. The owner
     /// should keep the replica running while [`crate::Replica::is_handing_over`], up to a timeout
     /// of its own.

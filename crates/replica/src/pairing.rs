@@ -20,6 +20,7 @@ use wal::{Lookup, Replay, SnapshotRecord};
 
 use self::writes::Overlap;
 pub use self::writes::has_last_write;
+pub(crate) use self::writes::puts;
 use crate::data_dir::DataDir;
 use crate::founding;
 use crate::origin::Origin;

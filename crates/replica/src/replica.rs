@@ -9,6 +9,7 @@ mod log;
 mod placement;
 mod promoter;
 mod proposals;
+mod standing;
 mod start;
 mod transfer;
 mod transfer_rules;
@@ -205,8 +206,12 @@ impl Replica {
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
                 self.probe_overdue(out);
                 self.campaign_if_due();
-                let mut reasons =
-                    [self.detect_stalled_disk(), self.tick_links(out), self.tick_placement()];
+                let mut reasons = [
+                    self.tick_standing(),
+                    self.detect_stalled_disk(),
+                    self.tick_links(out),
+                    self.tick_placement(),
+                ];
                 self.transfer_leadership(&mut reasons, out);
                 self.update_retention(self.options.tick, out);
             }
@@ -230,6 +235,9 @@ impl Replica {
                     && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
                 {
                     self.exited_peers.clear();
+                }
+                if self.declines(&message) {
+                    return;
                 }
                 self.record_contact(&message);
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
@@ -275,6 +283,7 @@ impl Replica {
                 self.placement.nominees = successors;
                 self.transfer_leadership(&mut [Some(Reason::Outvoted)], out);
             }
+            Event::Compared(standing) => self.placement.standing = standing,
             Event::Stop => self.handle_stop(out),
         }
     }
@@ -418,6 +427,9 @@ impl Replica {
                 out.push(Effect::Apply(message.entries));
             }
             _ if message.msg_type == MessageType::Snap => {
+                if self.placement.standing.is_contradicted() {
+                    return self.handle_snapshot_sent(message.to, raft::SnapshotStatus::Failure);
+                }
                 let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
                 self.receivers.insert(message.to, index);
                 out.push(Effect::SendSnapshot(message));

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::call::CallInfo;
 use crate::call::users::Users;
+use crate::member::outvoted;
 use crate::member::standby::{denied, reads_outdated};
 use crate::message::Frame;
 use crate::observe::Observer;
@@ -45,7 +46,8 @@ pub(crate) struct ReactorState {
     has_cluster_version: bool,
     /// Whether an alarm was raised when the iteration started.
     pub(crate) has_alarm: bool,
-    /// Whether the member was [fenced](crate::State::is_superseded) when the iteration started.
+    /// Whether the member was fenced when the iteration started: it was
+    /// [superseded](crate::State::is_superseded) or [outvoted](crate::State::is_outvoted).
     is_fenced: bool,
     /// Whether the reactor is shutting down.
     pub(crate) is_draining: bool,
@@ -97,7 +99,8 @@ impl ReactorState {
     /// end.
     #[inline]
     pub(crate) fn update_fenced(&mut self) -> bool {
-        let was_fenced = std::mem::replace(&mut self.is_fenced, self.link.state.is_superseded());
+        let is_fenced = self.link.state.is_superseded() || self.link.state.is_outvoted();
+        let was_fenced = std::mem::replace(&mut self.is_fenced, is_fenced);
         self.is_fenced && !was_fenced
     }
 
@@ -150,11 +153,17 @@ impl ReactorState {
         if call.is_expired(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
         }
-        if self.is_fenced
-            && Requirement::of(call.rpc, false) != Requirement::Nothing
-            && !reads_outdated(call)
-        {
-            return Some(denied(Denial::Superseded));
+        if self.is_fenced {
+            let state = &self.link.state;
+            if state.is_superseded()
+                && Requirement::of(call.rpc, false) != Requirement::Nothing
+                && !reads_outdated(call)
+            {
+                return Some(denied(Denial::Superseded));
+            }
+            if let Err(status) = outvoted::check(state, call.rpc) {
+                return Some(status);
+            }
         }
         let needs_leader = call.requires_leader && !call.is_unary();
         let is_lost = needs_leader && self.pending.leader.is_lost(&self.link.limits, self.now);

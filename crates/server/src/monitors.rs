@@ -2,7 +2,7 @@
 //! act on the result.
 
 pub(crate) mod cluster_version;
-pub(crate) mod corruption;
+pub(crate) mod comparison;
 pub(crate) mod defrag_slots;
 mod leader_timer;
 pub(crate) mod nospace_cause;

@@ -23,7 +23,8 @@ pub fn seeds_needed(options: &Options) -> Option<u64> {
 }
 
 /// Events other than faults that are counted, and must happen.
-const NON_FAULT_EVENTS: [&str; 35] = [
+const NON_FAULT_EVENTS: [&str; 36] = [
+    crate::comparisons::COMPARED_EVENT,
     "starved process",
     "slow leader",
     "priority leadership transfer",

@@ -22,6 +22,7 @@ use heal::{
 };
 use platform::MemDisk;
 use replica::boot::{ForceFlag, Start};
+use replica::comparison::Standing;
 use replica::data_dir::DataDir;
 use replica::survey::Access;
 use replica::{ConfProposal, Event, Promoter};
@@ -135,9 +136,13 @@ impl Node {
         if self.is_recovering() { self.healing.blocker } else { None }
     }
 
-    /// Whether its process runs, and self-healing does not keep clients away.
+    /// Whether its process runs, and neither its data nor self-healing keeps clients away.
     #[must_use]
     pub fn serves(&self) -> bool {
+        self.is_admitted() && self.standing() != Standing::Outvoted
+    }
+
+    fn is_admitted(&self) -> bool {
         match self.monitor() {
             Some((monitor, process)) => monitor.may_serve(process.applier.cluster()),
             None => self.process.is_some(),
@@ -238,6 +243,7 @@ impl World {
             process.history = Some(history);
             let promoter = Promoter::default();
             self.start_task(node, HealingTask::Running { monitor, promoter, started_at: self.now });
+            self.publish_standing(node, Standing::Unverified);
         } else if is_corrupted && !matches!(start, Start::Forced) {
             self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
@@ -388,6 +394,7 @@ impl World {
         let hash_check =
             query_round.map(|query_round| self.hash_check(node, query_round)).transpose()?;
         let is_hash_check = hash_check.is_some();
+        let standing = self.nodes[node].standing();
         let operations = self.nodes[node].disk.operations();
         let Node { process: Some(process), healing, .. } = &mut self.nodes[node] else {
             return Ok(());
@@ -421,6 +428,7 @@ impl World {
             let result = monitor.last_result();
             self.trace.log(self.now, || format!("m{node} has audited its data: {result:?}"));
         }
+        self.publish_standing(node, standing);
         actions.into_iter().try_for_each(|action| self.perform_healing(node, action))?;
         self.check_healer(node);
         if self.nodes[node].disk.operations() != operations {
@@ -453,7 +461,7 @@ impl World {
                 self.propose_corrupt_alarm(node, AlarmAction::Deactivate, id);
             }
             heal::Action::Stop(loss, reason) => {
-                let name = match self.nodes[node].serves() {
+                let name = match self.nodes[node].is_admitted() {
                     _ if loss == Loss::Entries => "diverged history discarded",
                     true => "corruption found by a hash check",
                     false => "snapshot failed verification",

@@ -23,6 +23,7 @@ pub mod bottlenecks;
 pub mod catch_up;
 pub mod check;
 pub mod clients;
+mod comparisons;
 pub mod corruption;
 pub mod coverage;
 pub mod crash;

@@ -167,6 +167,8 @@ pub struct Process {
     pub is_slow_leader_check_scheduled: bool,
     /// With self-healing: snapshots for other members, which the monitor has not taken yet.
     pub pending_snapshots: Option<Vec<Message>>,
+    /// Whether it has installed a snapshot that its comparisons do not know of yet.
+    pub(crate) has_new_data: bool,
     /// With self-healing: the terms that it has applied.
     pub history: Option<heal::History>,
     /// The data with which its log begins.

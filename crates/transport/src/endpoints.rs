@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::event::{
-    AWAITS_REDUNDANCY_HEADER, Caller, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER, Request,
-    STANDBY_HEADER, SUCCESSOR_HEADER,
+    AWAITS_REDUNDANCY_HEADER, Caller, DATA_HEADER, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER,
+    Request, STANDBY_HEADER, SUCCESSOR_HEADER,
 };
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
@@ -73,6 +73,9 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
     }
     if let Some(value) = shared.owner.standby().and_then(|text| text.try_into().ok()) {
         response.headers_mut().insert(STANDBY_HEADER, value);
+    }
+    if let Some(standing) = shared.owner.data_standing() {
+        response.headers_mut().insert(DATA_HEADER, HeaderValue::from_static(standing));
     }
     if shared.owner.awaits_redundancy() {
         response.headers_mut().insert(AWAITS_REDUNDANCY_HEADER, HeaderValue::from_static("true"));

@@ -107,6 +107,11 @@ pub trait Owner: Send + Sync + 'static {
         false
     }
 
+    /// What the member knows about its own data, for the header [`DATA_HEADER`] of `/version`.
+    fn data_standing(&self) -> Option<&'static str> {
+        None
+    }
+
     /// The status that a member with `--standby` reports in the header [`STANDBY_HEADER`] of
     /// `/version`.
     fn standby(&self) -> Option<String> {
@@ -125,6 +130,8 @@ pub trait Owner: Send + Sync + 'static {
 pub const MAX_LEARNERS_HEADER: &str = "x-quorate-max-learners";
 /// The header that `/version` has while [`Owner::awaits_redundancy`] holds.
 pub const AWAITS_REDUNDANCY_HEADER: &str = "x-quorate-awaits-redundancy";
+/// The header of `/version` that has [`Owner::data_standing`].
+pub const DATA_HEADER: &str = "x-quorate-data";
 /// The header of `/version` that has [`Owner::standby`].
 pub const STANDBY_HEADER: &str = "x-quorate-standby";
 /// The header of `/members` that has [`Owner::successor`], in hexadecimal.

@@ -12,9 +12,10 @@ use crate::{Result, read};
 const RULES: &str = "contrib/monitoring/alerts.yml";
 const RULE_TESTS: &str = "tests/manual/alerts_test.yml";
 const API: &str = "http://127.0.0.1:9090/api/v1";
-/// The manual's cluster has no standby. `crates/etcd/tests/member/standby/` finds the rules'
-/// metrics of this kind in one that has.
-const STANDBY_METRICS: [&str; 2] = ["etcd_server_standby_", "etcd_server_learner_data_differs"];
+/// The manual's cluster has no standby, and no member with other data. The tests in
+/// `crates/etcd/tests/member` find the rules' metrics of these kinds.
+const ABSENT_METRICS: [&str; 3] =
+    ["etcd_server_standby_", "etcd_server_learner_data_differs", "etcd_server_data_outvoted"];
 /// What Grafana would put in the place of the dashboard's variables.
 const VARIABLES: [(&str, &str); 3] =
     [("$job", "etcd"), ("$backup", "etcd-backup"), ("$__rate_interval", "1h")];
@@ -79,7 +80,7 @@ pub(crate) fn check_queries(machines: &Machines) -> Result {
 
     let mut queries = BTreeSet::from_iter(panels.lines().map(str::to_owned));
     for selector in selectors(&rules).union(&selectors(&panels)) {
-        if !STANDBY_METRICS.iter().any(|prefix| selector.starts_with(prefix)) {
+        if !ABSENT_METRICS.iter().any(|prefix| selector.starts_with(prefix)) {
             queries.insert(format!("count_over_time({selector}[1h])"));
         }
     }

@@ -7,7 +7,7 @@ use cluster::hashes::majority;
 use super::{CheckResults, Cluster, Node, space};
 use crate::Severity::{Critical, Warning};
 use crate::alarm_cause;
-use crate::state::{Hashes, parse_alarm};
+use crate::state::{Hashes, is_outvoted, parse_alarm};
 
 /// The status error that the quorum check reports.
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -23,6 +23,14 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 Some((kind, id)) => _ = alarms.entry(kind).or_default().insert(id),
                 None => errors.push(error.clone()),
             }
+        }
+        if node.member.observation.as_ref().is_ok_and(is_outvoted) {
+            results.add_finding(
+                Critical,
+                format!("{} has stopped serving, because a majority has other data", node.name()),
+                std::mem::take(&mut errors),
+                cluster.replacement_steps(node.member),
+            );
         }
         corrupted_pages(cluster, *node, &mut errors, results);
         for error in errors {

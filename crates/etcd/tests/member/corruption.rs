@@ -1,5 +1,5 @@
-//! Tests with a member whose data differs from the others': it is detected, and all members refuse
-//! to write.
+//! Tests with a member whose data differs from the others': it stops serving, and under etcd's
+//! checks all members refuse to write.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use api::etcdserverpb::alarm_request::AlarmAction::Deactivate;
 use api::mvccpb::KeyValue;
 use platform::OsDisk;
 use prost::Message as _;
-use testkit::etcd::{Cluster, Failure};
+use testkit::etcd::{Cluster, Failure, Server};
 use testkit::eventually;
 
 use crate::support::{change_alarm, compact, with_one_leader};
@@ -66,16 +66,82 @@ pub(crate) fn alarms(cluster: &Cluster, through: usize) -> Vec<(u64, i32)> {
     response.alarms.into_iter().map(|alarm| (alarm.member_id, alarm.alarm)).collect()
 }
 
-/// Checks that all members know of the alarm and refuse to write.
+/// Waits until a member refuses its data, and says why.
+pub(crate) fn assert_stopped(server: &Server) {
+    const REASON: &str = "data differs from that of a majority";
+    let client = server.client();
+    eventually("the stop", || client.status().errors.iter().any(|error| error.contains(REASON)));
+    let range = pb::RangeRequest { key: "k1".into(), serializable: true, ..Default::default() };
+    for failure in [
+        client.call::<pb::RangeResponse>("KV/Range", &range).err(),
+        client.get(b"k1").err(),
+        client.put(b"k1", b"v").err(),
+    ] {
+        let is_refused =
+            matches!(&failure, Some(Failure::Status(14, text)) if text.contains(REASON));
+        assert!(is_refused, "{failure:?}");
+    }
+    for path in ["/health", "/readyz"] {
+        assert!(server.page_with(path, 503).contains(REASON));
+    }
+    server.page_with("/livez", 200);
+    assert!(server.metrics().keys().any(|name| name.starts_with("etcd_server_data_outvoted")));
+}
+
+/// Checks that all members know of the alarm, and that those with the right data refuse to write.
 fn corrupt(cluster: &Cluster, id: u64) {
     for through in 0..3 {
         eventually("alarm", || alarms(cluster, through) == [(id, CORRUPT)]);
+        if cluster.id(through) == id {
+            assert_stopped(cluster.server(through));
+            continue;
+        }
         let client = cluster.server(through).client();
         let rejected = Failure::Status(15, "etcdserver: corrupt cluster".to_owned());
         assert_eq!(client.put(b"k", b"v"), Err(rejected));
         assert!(client.get(b"k1").expect("a read").is_some());
         assert_eq!(client.status().errors, [format!("memberID:{id} alarm:CORRUPT")]);
     }
+}
+
+#[test]
+fn a_member_with_other_data_serves_none_until_it_is_repaired() {
+    let mut cluster = Cluster::start("outvoted", 3, &[]);
+    cluster.put(0, "k1");
+    cluster.agree();
+    cluster.take(2).terminate();
+    let database = cluster.data(2).join("member/snap/db");
+    let copy = cluster.data(2).join("db");
+    std::fs::copy(&database, &copy).expect("copied");
+    alter(&cluster.data(2));
+    cluster.run(2, 3);
+    assert_stopped(cluster.server(2));
+    cluster.put(0, "k2");
+    assert_eq!(alarms(&cluster, 0), []);
+
+    // The others have no majority against it now, and need its vote.
+    cluster.take(1).terminate();
+    let end = cluster.take(2).terminate();
+    assert!(end.log().contains("etcdctl member remove"), "{}", end.log());
+    cluster.run(2, 3);
+    assert!(!cluster.server(2).client().status().errors.is_empty());
+    assert_stopped(cluster.server(2));
+    cluster.put(0, "k3");
+
+    cluster.take(2).terminate();
+    std::fs::rename(&copy, &database).expect("moved");
+    cluster.run(2, 3);
+    eventually("a read", || cluster.server(2).client().get(b"k3").ok().flatten());
+}
+
+#[test]
+fn the_wal_decides_a_tie() {
+    let (mut cluster, altered) = altered(Cluster::start("tie", 3, &[]));
+    let running = cluster.running();
+    cluster.take(running[0]).terminate();
+    cluster.run(altered, 3);
+    assert_stopped(cluster.server(altered));
+    cluster.put(running[1], "written");
 }
 
 #[test]
@@ -99,7 +165,9 @@ fn a_member_with_other_data_does_not_start() {
     ] {
         assert!(end.log().contains(message), "no {message:?} in {}", end.log());
     }
-    // A member with the right data passes the check.
+    // A member with the right data passes the check, also beside the one that differs.
+    let ungated = ["--feature-gates=InitialCorruptCheck=false"];
+    cluster.insert(altered, cluster.launch(altered, 3, "existing").flags(&ungated).start());
     let server = cluster.take(other);
     assert_eq!(server.terminate().signal(), Some(15));
     cluster.run(other, 3);
@@ -114,8 +182,8 @@ fn the_periodic_check_finds_a_diverged_member() {
     cluster.run(altered, 3);
     let id = cluster.id(altered);
     corrupt(&cluster, id);
-    assert!(cluster.server(altered).page_with("/health", 503).contains("ALARM CORRUPT"));
     let leader = cluster.leader();
+    assert!(cluster.server(leader).page_with("/health", 503).contains("ALARM CORRUPT"));
     let end = cluster.take(leader).quit();
     for message in ["enabled corruption checking", "same compact revision then hashes must match"] {
         assert!(end.log().contains(message), "no {message:?} in {}", end.log());
@@ -124,32 +192,25 @@ fn the_periodic_check_finds_a_diverged_member() {
 
 #[test]
 fn the_compaction_hash_check_finds_a_diverged_member() {
-    // The altered member is found even if it leads, because most members have the right hash.
-    for leads in [false, true] {
-        let (mut cluster, altered) =
-            altered(with_one_leader("corrupt-compaction", 3, &COMPACTIONS));
-        // The healthy members finish first. With only two hashes there is no majority, and the
-        // alarm names no member.
-        let request = pb::CompactionRequest { revision: 5, physical: true };
-        let leader = cluster.server(cluster.leader()).client();
-        let _: pb::CompactionResponse = leader.call("KV/Compact", &request).expect("compacted");
-        for healthy in cluster.running() {
-            cluster.server_mut(healthy).wait_for("finished scheduled compaction");
-        }
-        cluster.run(altered, 3);
-        let id = cluster.id(altered);
-        if leads {
-            cluster.make_leader(altered);
-        }
-        corrupt(&cluster, id);
-        // The next check finds the same difference, and the leader raises the alarm again.
-        let client = cluster.server(altered).client();
-        change_alarm(&client, Deactivate, id, pb::AlarmType::Corrupt);
-        eventually("second alarm", || alarms(&cluster, 0) == [(id, CORRUPT)]);
-        let leader = cluster.leader();
-        for message in ["starting compact hash check", "Detected compaction hash mismatch"] {
-            cluster.server_mut(leader).wait_for(message);
-        }
+    let (mut cluster, altered) = altered(with_one_leader("corrupt-compaction", 3, &COMPACTIONS));
+    // The healthy members finish first. With only two hashes there is no majority, and the alarm
+    // names no member.
+    let request = pb::CompactionRequest { revision: 5, physical: true };
+    let leader = cluster.server(cluster.leader()).client();
+    let _: pb::CompactionResponse = leader.call("KV/Compact", &request).expect("compacted");
+    for healthy in cluster.running() {
+        cluster.server_mut(healthy).wait_for("finished scheduled compaction");
+    }
+    cluster.run(altered, 3);
+    let id = cluster.id(altered);
+    corrupt(&cluster, id);
+    // The next check finds the same difference, and the leader raises the alarm again.
+    let client = cluster.server(altered).client();
+    change_alarm(&client, Deactivate, id, pb::AlarmType::Corrupt);
+    eventually("second alarm", || alarms(&cluster, 0) == [(id, CORRUPT)]);
+    let leader = cluster.leader();
+    for message in ["starting compact hash check", "Detected compaction hash mismatch"] {
+        cluster.server_mut(leader).wait_for(message);
     }
 }
 

@@ -10,7 +10,7 @@ use prost::Message as _;
 use testkit::etcd::{Cluster, Launch, Server, refused};
 use testkit::{copy_dir, eventually};
 
-use crate::corruption::alter;
+use crate::corruption::{alter, assert_stopped};
 use crate::healing::{KEYS, assert_copied, assert_logged, assert_replaced, empty, filled};
 use crate::support::add_member;
 
@@ -264,6 +264,6 @@ fn a_dry_run_reports_and_changes_nothing() {
     assert!(alarm(&server).contains("would now be repaired or replaced"));
     let ids = |members: Vec<pb::Member>| members.iter().map(|member| member.id).collect::<Vec<_>>();
     assert_eq!(ids(cluster.list(0)), ids(before));
-    assert!(server.client().put(b"k0", b"v").is_ok());
+    assert_stopped(&server);
     assert_logged(server, ALARM);
 }

@@ -92,7 +92,7 @@ fn the_endpoint_and_the_metrics_show_the_last_hash_check_and_a_replacement() {
 }
 
 #[test]
-fn an_alarm_shows_in_the_status_and_leaves_the_health_checks_alone() {
+fn an_alarm_shows_in_the_status_and_leaves_the_liveness_check_alone() {
     let mut cluster = filled("heal-status-alarm", "--self-heal-dry-run");
     cluster.take(2).terminate();
     alter(&cluster.data(2));
@@ -101,16 +101,14 @@ fn an_alarm_shows_in_the_status_and_leaves_the_health_checks_alone() {
     assert_eq!(status_when(server, "/alarm", Value::is_string)["mode"], "dry-run");
     eventually("the alarm in the status", || {
         let alarm = format!("self-heal: {}", page(server)["alarm"].as_str()?);
-        (server.client().status().errors == [alarm]).then_some(())
+        server.client().status().errors.contains(&alarm).then_some(())
     });
     let metrics = metrics(server);
     assert_eq!(
         ["alarm", "dry_run", "replacements_total"].map(|name| metrics[name]),
         [1.0, 1.0, 0.0]
     );
-    for path in ["/health", "/livez", "/readyz"] {
-        eventually(path, || http(&server.address, &format!("GET {path}")).0 == 200);
-    }
+    assert_eq!(http(&server.address, "GET /livez").0, 200);
     assert!(page(server)["alarm"].is_string());
     assert_eq!(page(cluster.server(0))["alarm"], Value::Null);
 }

@@ -6,6 +6,7 @@ use std::io;
 use cluster::Cluster;
 use known_bugs::known_bug;
 use platform::Disk;
+use replica::comparison::Verdict;
 
 use super::{Action, Alarm, MemberState, Monitor, RESUME_BACKOFF, RESUME_DOUBLINGS_MAX};
 use crate::hash_check::may_change_by_compaction;
@@ -49,6 +50,7 @@ impl<D: Disk> Monitor<D> {
         let last = LastHashCheck { time: state.time, revision: self.revision, result };
         self.status.last_hash_check = Some(last);
         *self.status.hash_checks.entry(result).or_default() += 1;
+        self.update_standing(result);
 
         if result < HashCheckResult::Disputed {
             self.journal.desired.meta.copies = 0;
@@ -107,6 +109,26 @@ impl<D: Disk> Monitor<D> {
         self.schedule_hash_check(state.uptime, result, was_healthy);
         self.update_journal(state)?;
         Ok(actions)
+    }
+
+    /// A member with other data than the majority serves no clients, whether or not it can be
+    /// repaired. A corrupted page is no reason for that, since reads detect it.
+    fn update_standing(&mut self, result: HashCheckResult) {
+        let verdict = match result {
+            HashCheckResult::Confirmed => Verdict::Confirmed,
+            HashCheckResult::Diverged if self.is_correct_minority || self.was_correct_minority => {
+                Verdict::Confirmed
+            }
+            HashCheckResult::Corrupted if self.is_corrupted => Verdict::Unknown,
+            HashCheckResult::Unknown => Verdict::Unknown,
+            HashCheckResult::Disputed => Verdict::Disputed,
+            HashCheckResult::Outvoted | HashCheckResult::Diverged | HashCheckResult::Corrupted => {
+                Verdict::Outvoted
+            }
+        };
+        self.comparator.record(verdict);
+        // The next hash check tries again, and a disk that takes no file also fails the journal.
+        let _ = self.marker.update(self.comparator.standing());
     }
 
     /// Adds corruption that was detected outside a hash check, or by a change of a confirmed hash.

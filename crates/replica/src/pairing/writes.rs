@@ -117,7 +117,7 @@ fn deletes_unnamed_keys(entry: &Entry) -> bool {
         || deletions(entry).any(|deletion| !deletion.range_end.is_empty())
 }
 
-fn puts(entry: &Entry) -> impl Iterator<Item = PutRequestRef<'_>> {
+pub(crate) fn puts(entry: &Entry) -> impl Iterator<Item = PutRequestRef<'_>> {
     key_operations(entry).into_iter().filter_map(|op| match op {
         CommittedOp::Put(put) => Some(put),
         _ => None,

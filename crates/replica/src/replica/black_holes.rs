@@ -15,7 +15,7 @@ use crate::message::{Effect, ProbeOutcome};
 
 /// The election timeouts without a leader after which a member that has given way campaigns after
 /// all. The others have had two attempts by then, and may need its log.
-const ABSTAIN_ROUNDS: u32 = 5;
+pub(super) const ABSTAIN_ROUNDS: u32 = 5;
 
 pub(super) const MTU_ADVICE: &str = "The likely cause is an MTU that is larger than the network carries. Find the largest SIZE that passes with `ping -M do -s SIZE PEER`, and lower the MTU of the members' interfaces to SIZE plus 28";
 
@@ -42,6 +42,7 @@ impl Replica {
 
     /// Records that a member is the leader.
     pub(super) fn record_heartbeat(&mut self, leader: u64) {
+        self.placement.leaderless_ticks = 0;
         let Some(abdication) = &mut self.abdication else { return };
         abdication.ticks_without_leader = 0;
         abdication.successor.take_if(|successor| *successor == leader);

@@ -61,7 +61,7 @@ impl Replica {
     /// Whether this member should start an election. With a stalled disk its own vote would be
     /// late, and behind a black hole it could not commit.
     pub(super) fn may_campaign(&self) -> bool {
-        !self.is_disk_stalled() && !self.abstains()
+        !self.yields_election() && !self.is_disk_stalled() && !self.abstains()
     }
 
     /// Whether the other members have committed entries without this leader's disk, and so can

@@ -12,6 +12,7 @@ use raft::Storage;
 
 use super::transfer_rules::Reason;
 use super::{Replica, voters};
+use crate::comparison::Standing;
 use crate::message::Effect;
 use crate::slow_leader::{SlowLeaderDetector, Slowness};
 
@@ -31,6 +32,10 @@ pub(super) struct Placement {
     pub(super) round_commit: u64,
     /// The remaining ticks in which this member counts as short of disk space.
     pub(super) low_space_ticks: u32,
+    /// The last [`Event::Compared`](crate::Event::Compared).
+    pub(super) standing: Standing,
+    /// Ticks since this member has last led, or had a heartbeat.
+    pub(super) leaderless_ticks: u32,
     /// The possible successors that the last event has named.
     pub(super) nominees: Vec<u64>,
     /// The last finding of `detector`.

@@ -79,6 +79,9 @@ impl Replica {
                 let delay = self.placement.slowness.faster.get(&id)?;
                 return Some(u64::MAX - delay.as_micros() as u64);
             }
+            Reason::Outvoted if self.is_outvoted() => {
+                progress.recent_active && self.handicap_of(id, progress) != Some(Reason::Outvoted)
+            }
             Reason::LowSpace | Reason::Outvoted => self.placement.nominees.contains(&id),
             Reason::BlackHole => self.can_win(id, progress),
             Reason::Stalled | Reason::Stopping => progress.recent_active,
@@ -96,6 +99,7 @@ impl Replica {
             .max((self.placement.low_space_ticks > 0).then_some(Reason::LowSpace))
             .max(self.abdication.is_some().then_some(Reason::BlackHole))
             .max(self.is_disk_stalled().then_some(Reason::Stalled))
+            .max(self.is_outvoted().then_some(Reason::Outvoted))
             .max(self.is_stopping.then_some(Reason::Stopping))
     }
 

@@ -50,7 +50,7 @@ const RULES: [Rule; 7] = [
     Rule { reason: LowSpace, hint: 3, tolerates: Some(LowSpace), backoff: (20, 640) },
     Rule { reason: BlackHole, hint: GIVEN_WAY, tolerates: Some(LowSpace), backoff: (30, u32::MAX) },
     Rule { reason: Stalled, hint: 4, tolerates: ANY, backoff: (0, 0) },
-    Rule { reason: Outvoted, hint: 0, tolerates: ANY, backoff: (0, 0) },
+    Rule { reason: Outvoted, hint: 6, tolerates: ANY, backoff: (0, 0) },
     Rule { reason: Stopping, hint: 5, tolerates: ANY, backoff: (0, 0) },
 ];
 

@@ -2,6 +2,7 @@
 
 mod ballast;
 mod boot;
+mod comparison;
 mod directories;
 mod index_cache;
 mod invariants;

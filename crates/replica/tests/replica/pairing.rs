@@ -146,6 +146,28 @@ fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk {
     disk
 }
 
+#[test]
+fn only_a_wal_with_the_whole_history_shows_a_put_that_nobody_made() {
+    let history = History::bootstrapped(&[1, 2, 3]).puts("ab", "old").txn("v").puts("a", "new");
+    let changed = History::bootstrapped(&[1, 2, 3]).puts("ab", "old").txn("w").puts("a", "new");
+    let former_term =
+        Vec::from_iter(history.entries[..6].iter().map(|entry| Entry { term: 1, ..entry.clone() }));
+    for (stored, before, snapshot, committed, expected) in [
+        (&history, &history.entries[..0], 0, 7, None),
+        (&changed, &history.entries[..0], 0, 7, Some(4)),
+        (&changed, &history.entries[..6], 6, 7, Some(4)),
+        // The WAL ends early, has a gap, or has entries that a snapshot has replaced.
+        (&changed, &history.entries[..0], 0, 8, None),
+        (&changed, &history.entries[..4], 6, 7, None),
+        (&changed, &former_term[..], 6, 7, None),
+    ] {
+        let disk = history.beside_with(stored.database(7), before, snapshot);
+        let reader = mvcc::Store::read_only(database(&disk).0.reader()).expect("a store");
+        let found = replica::comparison::find_unlogged_put(&files(&disk), &reader, 5, committed);
+        assert_eq!(found, expected, "{} {snapshot} {committed}", before.len());
+    }
+}
+
 /// Removes the record of the last request, as any commit by etcd or by a tool does.
 fn without_request(disk: MemDisk) -> MemDisk {
     database(&disk).1.repeat_commit().expect("a commit");

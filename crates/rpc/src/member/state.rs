@@ -61,6 +61,7 @@ pub struct State {
     peer_releases: PeerReleases,
     standby: Option<Arc<Standby>>,
     is_superseded: AtomicBool,
+    is_outvoted: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
     /// Notified when a call ends with "database space exceeded".
     pub(crate) no_space_notify: Arc<Notify>,
@@ -116,6 +117,7 @@ impl State {
             peer_releases: PeerReleases::default(),
             standby: None,
             is_superseded: AtomicBool::new(false),
+            is_outvoted: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
             no_space_notify: Arc::default(),
             cluster_version: RwLock::default(),
@@ -159,6 +161,18 @@ impl State {
     #[doc(hidden)]
     pub fn set_superseded(&self, is_superseded: bool) {
         self.is_superseded.store(is_superseded, Ordering::Release);
+    }
+
+    /// Whether a majority contradicts the member's data, so that it serves none of it.
+    #[must_use]
+    pub fn is_outvoted(&self) -> bool {
+        self.is_outvoted.load(Ordering::Acquire)
+    }
+
+    /// Publishes [`State::is_outvoted`]. Only the server calls this.
+    #[doc(hidden)]
+    pub fn set_outvoted(&self, is_outvoted: bool) {
+        self.is_outvoted.store(is_outvoted, Ordering::Release);
     }
 
     /// The current gate, which decides which RPCs are served.

@@ -82,10 +82,7 @@ impl EventLoop {
                 Err(Error::NoSpace) if call.rpc == Rpc::KvCompact => {
                     Err(service::maintenance::compaction_not_persisted())
                 }
-                Err(error) => {
-                    service::cluster::on_failed(&self.reactor, &call, *error);
-                    Err((*error).into())
-                }
+                Err(error) => Err((*error).into()),
             };
             let is_over_quota = matches!(side_effect.as_deref(), Some(SideEffect::OverQuota(_)));
             let reply = Reply { outcome: result.ok(), side_effect, has_response: next.is_ok() };
@@ -187,7 +184,6 @@ impl EventLoop {
     fn reject(&mut self, proposal: PendingProposal, error: Error) {
         proposal.report(ProposalFailure::Rejected, &self.reactor.link, &mut self.reactor.observer);
         let call = proposal.call;
-        service::cluster::on_failed(&self.reactor, &call, error);
         self.complete(call.key, Err(error.into()), Some(RetainedMessage::Entry(proposal.data)));
     }
 

@@ -209,44 +209,17 @@ pub(crate) fn member_update(
 }
 
 /// `MemberPromote`: a request for the leader, which alone knows how much of the Raft log the
-/// learner has.
+/// learner has. The leader takes the same path, because it must query the learner first.
 pub(crate) fn member_promote(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
     let pb::MemberPromoteRequest { id } = decode_for_voter(reactor, request)?;
-    if !reactor.link.state.is_leader() {
-        return submit::forward_to_leader(
-            reactor,
-            PendingCommand::of(call),
-            LeaderRequest::Promote(id),
-        );
-    }
-    promote(reactor, call, id)
+    submit::forward_to_leader(reactor, PendingCommand::of(call), LeaderRequest::Promote(id))
 }
 
-fn promote(reactor: &mut ReactorState, call: &CallInfo, id: u64) -> Result<Next> {
-    may_promote(&reactor.link.state, reactor.link.limits.strict_reconfig_check, id)
-        .inspect_err(|error| on_failed(reactor, call, *error))?;
-    let change = ConfChange {
-        change_type: ConfChangeType::AddNode,
-        node_id: id,
-        context: cluster::promote_context(id),
-        ..ConfChange::default()
-    };
-    submit::propose_conf_change(reactor, call, change, Attachment::None)
-}
-
-/// Counts a promotion that was rejected. Other changes are not counted.
-pub(crate) fn on_failed(reactor: &ReactorState, call: &CallInfo, error: Error) {
-    if call.rpc == Rpc::ClusterMemberPromote {
-        let failed = &reactor.link.metrics.server_learner_promote_failures;
-        failed.with_label_values(&[error.internal_message()]).inc();
-    }
-}
-
-/// Responds to a promotion that the leader has made for this member.
+/// Responds to a promotion that the leader has made.
 pub(crate) fn on_promoted(reactor: &mut ReactorState, members: &[Member]) -> Result<Next> {
     let header = Some(reactor.header(0));
     let members = members.iter().map(to_proto).collect();
@@ -270,10 +243,6 @@ pub(crate) fn on_changed(reactor: &mut ReactorState, proposal: &PendingProposal)
         Rpc::ClusterMemberAdd => {
             let member = added.map(to_proto);
             write_response(reactor, &pb::MemberAddResponse { header, member, members })
-        }
-        Rpc::ClusterMemberPromote => {
-            reactor.link.metrics.server_learner_promote_successes.inc();
-            write_response(reactor, &pb::MemberPromoteResponse { header, members })
         }
         Rpc::ClusterMemberUpdate => {
             write_response(reactor, &pb::MemberUpdateResponse { header, members })

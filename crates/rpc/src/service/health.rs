@@ -64,5 +64,9 @@ impl HealthWatch {
 fn serving_status(reactor: &ReactorState) -> ServingStatus {
     let is_stopped = reactor.link.limits.stop_grpc_service_on_defrag
         && reactor.link.state.defragmenting.load(Ordering::Relaxed);
-    if is_stopped { ServingStatus::NotServing } else { ServingStatus::Serving }
+    if is_stopped || reactor.link.state.is_outvoted() {
+        ServingStatus::NotServing
+    } else {
+        ServingStatus::Serving
+    }
 }

@@ -15,6 +15,7 @@ use super::{
     unary_too_large, write_response,
 };
 use crate::call::{CallInfo, CallKey};
+use crate::member::outvoted::OUTVOTED;
 use crate::reactor_state::ReactorState;
 use crate::task::TaskMessage;
 use crate::task::snapshot::SnapshotCursor;
@@ -65,6 +66,9 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
     errors.extend(alarm.map(|alarm| format!("self-heal: {alarm}")));
     if state.is_superseded() {
         errors.push(Denial::Superseded.to_string());
+    }
+    if state.is_outvoted() {
+        errors.push(OUTVOTED.to_owned());
     }
     if reactor.link.reader.has_met_corruption() {
         errors.push(

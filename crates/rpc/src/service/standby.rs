@@ -9,6 +9,7 @@ use standby::{FilterDecision, Requirement};
 
 use super::Result;
 use crate::call::CallInfo;
+use crate::member::outvoted;
 use crate::member::standby::{denied, reads_outdated};
 use crate::reactor_state::ReactorState;
 
@@ -27,6 +28,7 @@ pub(super) fn must_catch_up(
 
 fn check_gate(reactor: &ReactorState, call: &CallInfo, request: &[u8]) -> Result<bool> {
     let rpc = call.rpc;
+    outvoted::check(&reactor.link.state, rpc)?;
     let mut gate = reactor.link.state.gate();
     gate.is_superseded &= !reads_outdated(call);
     let evaluate = |is_serializable| gate.judge(Requirement::of(rpc, is_serializable));

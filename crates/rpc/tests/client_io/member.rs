@@ -55,8 +55,6 @@ struct Inner {
     leader_requests: Vec<LeaderRequest>,
     reversed_responses: usize,
     leader_response: Result<LeaderAnswer, Error>,
-    /// The result of a promotion, which Raft would derive from the learner's progress.
-    learner: Result<(), Error>,
     transfers: Vec<u64>,
     applier: Applier,
     hub: Hub,
@@ -423,7 +421,6 @@ impl MockBackend {
             leader_requests: Vec::new(),
             leader_response: Err(Error::NoLeader),
             reversed_responses: 1,
-            learner: Ok(()),
             transfers: Vec::new(),
             applier,
             hub,
@@ -527,16 +524,7 @@ impl MockBackend {
                     let result = rejection.map_or(Ok(()), Err);
                     inbox.push(ReactorMessage::ReadReady { id, result });
                 }
-                (Event::ProposeConfChange(proposal), None) => {
-                    let rejection =
-                        if proposal.needs_ready_learner { inner.learner.err() } else { None };
-                    match rejection {
-                        None => inner.change(&proposal.change, inbox),
-                        Some(error) => {
-                            inbox.push(ReactorMessage::Refused(vec![proposal.change.id], error));
-                        }
-                    }
-                }
+                (Event::ProposeConfChange(proposal), None) => inner.change(&proposal.change, inbox),
                 (Event::ProposeConfChange(proposal), Some(error)) => {
                     inbox.push(ReactorMessage::Refused(vec![proposal.change.id], error));
                 }
@@ -572,11 +560,6 @@ impl MockBackend {
         let mut inner = self.lock();
         let now = inner.clock.monotonic();
         inner.applier.handle(Input::Reconfigure(settings), now, &mut Output::default());
-    }
-
-    /// Sets what Raft says when a learner is to be promoted.
-    pub(crate) fn set_learner(&self, learner: Result<(), Error>) {
-        self.lock().learner = learner;
     }
 
     /// Sets the response of the leader if that is another member.

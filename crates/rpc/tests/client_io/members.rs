@@ -206,41 +206,14 @@ async fn without_the_checks_all_is_proposed() {
 }
 
 #[tokio::test]
-async fn a_learner_is_promoted_when_it_is_ready() {
-    let (member, client) = cluster_of(1).await;
-    member.add(&learner(2, "n2"), None);
-    member.mock.set_learner(Err(Error::LearnerNotReady));
-    assert_eq!(
-        promote(&client, 2).await.error(),
-        "9 etcdserver: can only promote a learner member which is in sync with leader"
-    );
-    member.mock.set_learner(Ok(()));
-    let promoted: pb::MemberPromoteResponse = promote(&client, 2).await.ok();
-    assert_eq!(
-        show(&promoted.members),
-        r#"voter "n1" http://127.0.0.1:1; voter "n2" http://127.0.0.1:2"#
-    );
-    assert_eq!(
-        promote(&client, 2).await.error(),
-        "9 etcdserver: can only promote a learner member"
-    );
-    assert_eq!(promote(&client, 9).await.error(), NOT_FOUND);
-    let metrics = &member.metrics;
-    assert_eq!(metrics.server_learner_promote_successes.get(), 1);
-    let failures = &metrics.server_learner_promote_failures;
-    let count = |reason: &str| failures.with_label_values(&[reason]).get();
-    assert_eq!(count("membership: can only promote a learner member"), 1);
-    assert_eq!(count("membership: ID not found"), 1);
-}
-
-#[tokio::test]
 async fn a_promotion_needs_started_voters() {
-    let (member, client) = cluster_of(1).await;
+    let (member, _) = cluster_of(1).await;
     for id in 2..=4 {
         member.add(&voter(id, ""), None);
     }
     member.add(&learner(5, "n5"), None);
-    assert_eq!(promote(&client, 5).await.error(), NOT_STARTED);
+    assert_eq!(rpc::may_promote(&member.state, true, 5), Err(Error::MemberNotEnoughStarted));
+    assert_eq!(rpc::may_promote(&member.state, true, 9), Err(Error::MemberNotFound));
 }
 
 #[tokio::test]

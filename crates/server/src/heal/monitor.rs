@@ -205,7 +205,7 @@ impl MonitorThread {
             for input in self.inputs.try_iter() {
                 match input {
                     MonitorInput::SendSnapshot(message) => self.monitor.hold_snapshot(message),
-                    MonitorInput::Installed => self.monitor.check_soon(),
+                    MonitorInput::Installed => self.monitor.on_snapshot(),
                 }
             }
             self.collect_updates();
@@ -258,6 +258,7 @@ impl MonitorThread {
     /// Publishes the monitor's state to other members and to operators, and logs changes.
     fn publish_status(&mut self) {
         self.hash_checker.record.is_verified.store(self.monitor.is_sound(), Ordering::SeqCst);
+        self.hash_checker.requests.publish_standing(self.monitor.standing());
         let state = &self.hash_checker.requests.state;
         let old_status = state.self_heal().unwrap_or_default();
         let new_status = self.monitor.status();

@@ -10,17 +10,14 @@ use bytes::Bytes;
 use cluster::{Cluster, Contact, Member, PeerRelease};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use heal::{Answer, PeerHash, PeerReport, PeerResponses, Precheck, Round};
-use mvcc::KvHash;
+use heal::{Answer, PeerReport, PeerResponses, Precheck, Round};
 use platform::OsDisk;
 use replica::TimeLimits;
 use tokio::time::timeout;
-use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
+use transport::{Call, Download, PeerUrl, SUCCESSOR_HEADER, Tls};
 
 use crate::peers::http_client::{HashError, PeerHttpClient, PeerHttpError, expect_status};
 
-/// The minimum hashing throughput expected of a member, in bytes per second.
-const HASH_BYTES_PER_SEC_MIN: u64 = 20 << 20;
 /// The revision of the first write.
 const FIRST_WRITE_REVISION: i64 = 2;
 
@@ -246,20 +243,14 @@ impl PeerQuerier {
             404 => None,
             _ => return None,
         };
-        let hash_duration = Duration::from_secs(query.database_bytes / HASH_BYTES_PER_SEC_MIN);
-        let long_timeout_client =
-            self.peer_client.with_timeout(2 * self.peer_client.timeout + hash_duration);
         let mut hashes = Vec::new();
         for revision in &query.revisions {
-            hashes.push(match long_timeout_client.hash(url, query.cluster_id, *revision).await {
-                Ok(HashKv { hash, compact_revision, hash_revision: revision, .. }) => {
-                    Some(PeerHash::Known(KvHash { hash, compact_revision, revision }))
-                }
-                Err(HashError::Compacted) => Some(PeerHash::Compacted),
-                Err(HashError::Future) => Some(PeerHash::Future),
-                Err(HashError::Failed(_)) => None,
+            let PeerQuery { cluster_id, database_bytes, .. } = *query;
+            match self.peer_client.hash_to_compare(url, cluster_id, *revision, database_bytes).await
+            {
                 Err(HashError::OtherCluster) => return None,
-            });
+                result => hashes.push(result.ok().map(|(hash, _)| hash)),
+            }
         }
         Some(PeerResponses { is_current: is_caught_up, peer_report: heal_report, hashes })
     }

@@ -6,15 +6,19 @@ use std::time::Duration;
 use api::http::PeerEndpoint;
 use cluster::{Cluster, Contact, InitialError, Member, PeerRelease, Version, hashes, hex};
 use http::{HeaderName, HeaderValue};
+use mvcc::KvHash;
+use replica::comparison::{PeerHash, Standing};
 use tracing::warn;
 use transport::{
-    AWAITS_REDUNDANCY_HEADER, Answer, Call, Connections, HashKv, MAX_LEARNERS_HEADER, PeerUrl,
-    STANDBY_HEADER, Tls,
+    AWAITS_REDUNDANCY_HEADER, Answer, Call, Connections, DATA_HEADER, HashKv, MAX_LEARNERS_HEADER,
+    PeerUrl, STANDBY_HEADER, Tls,
 };
 
 use super::hedging::hedged_request;
 
 const CLUSTER_ID_HEADER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+/// The minimum hashing throughput expected of a member, in bytes per second.
+const HASH_BYTES_PER_SEC_MIN: u64 = 20 << 20;
 
 /// An HTTP client for peers. It keeps its connections until its last clone is dropped.
 #[derive(Clone)]
@@ -62,6 +66,7 @@ pub(crate) struct VersionResponse {
     pub(crate) release: Option<PeerRelease>,
     pub(crate) contact: Contact,
     pub(crate) awaits_redundancy: bool,
+    pub(crate) standing: Standing,
 }
 
 /// The response of a member that has applied everything that is committed.
@@ -162,6 +167,27 @@ impl PeerHttpClient {
         })
     }
 
+    /// Like [`PeerHttpClient::hash`], with time for a database of this size. Also returns the
+    /// member's revision, if it has given one.
+    pub(crate) async fn hash_to_compare(
+        &self,
+        url: &str,
+        cluster_id: u64,
+        revision: i64,
+        database_bytes: u64,
+    ) -> Result<(PeerHash, Option<i64>), HashError> {
+        let hash_duration = Duration::from_secs(database_bytes / HASH_BYTES_PER_SEC_MIN);
+        let client = self.with_timeout(2 * self.timeout + hash_duration);
+        match client.hash(url, cluster_id, revision).await {
+            Ok(HashKv { revision: current, hash, compact_revision, hash_revision: revision }) => {
+                Ok((PeerHash::Known(KvHash { hash, compact_revision, revision }), Some(current)))
+            }
+            Err(HashError::Compacted) => Ok((PeerHash::Compacted, None)),
+            Err(HashError::Future) => Ok((PeerHash::Future, None)),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Sends a GET request, and returns the response whatever its status.
     pub(crate) async fn get(&self, url: &str, endpoint: PeerEndpoint) -> io::Result<Answer> {
         self.connections.send(self.call(url, endpoint)?).await
@@ -194,6 +220,9 @@ impl VersionResponse {
             release: if is_participating { Some(release) } else { None },
             contact: if is_participating { Contact::from_header(standby) } else { Contact::Silent },
             awaits_redundancy: response.headers.contains_key(AWAITS_REDUNDANCY_HEADER),
+            standing: Standing::from_header(
+                response.headers.get(DATA_HEADER).map(HeaderValue::as_bytes),
+            ),
         }
     }
 }

@@ -69,6 +69,7 @@ impl LocalPromoter {
         if !self.is_ready(&learner).await {
             return Err(Error::LearnerNotReady);
         }
+        self.requests.check_learner_data(id).await?;
         rpc::may_promote(state, self.strict_reconfig_check, id)?;
         let proposal =
             ConfProposal { needs_ready_learner: false, ..ConfProposal::promotion(id, 0) };

@@ -2,6 +2,7 @@
 
 mod leases;
 mod pending;
+mod standing;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,6 +26,7 @@ use transport::Tls;
 
 use self::leases::KEY_LISTS_MAX;
 use self::pending::PendingRequests;
+use self::standing::Findings;
 use crate::shared::Shared;
 use crate::shared::internal_request_durations::InternalRequestDurations;
 use crate::shared::queues::{LEASE_REQUESTS_MAX, forwarded_requests_max};
@@ -52,6 +54,7 @@ pub(crate) struct PeerRequests {
     /// The members that responded as non-standbys, each with the time at which that connection was
     /// established.
     pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
+    pub(crate) findings: Findings,
 }
 
 impl fmt::Debug for PeerRequests {
@@ -84,6 +87,7 @@ impl PeerRequests {
             queued_lease_permits: Semaphore::new(LEASE_REQUESTS_MAX),
             key_list_permits: Semaphore::new(KEY_LISTS_MAX),
             ordinary_peers: Mutex::default(),
+            findings: Findings::default(),
             pending: Mutex::new(PendingRequests::new(
                 ids,
                 InternalRequestDurations::new(&shared.metrics, timeout),
@@ -94,6 +98,7 @@ impl PeerRequests {
     /// Replaces the reader, because the state was replaced.
     pub(crate) fn replace_reader(&self, reader: mvcc::Reader) {
         *self.reader.lock() = reader;
+        self.findings.snapshot_installed.notify_one();
     }
 
     /// Notifies the waiting task that its read may be served.
@@ -210,6 +215,7 @@ impl PeerRequests {
             return Err(Error::NotLeader);
         }
         rpc::may_promote(&self.state, self.strict_reconfig_check, id)?;
+        self.check_learner_data(id).await?;
         let (request_id, receiver) = self.pending.lock().add_proposal();
         let proposal = ConfProposal::promotion(id, request_id);
         self.consensus

@@ -20,7 +20,7 @@ use super::failure::StartFailure;
 use crate::LaunchError;
 use crate::config::options;
 use crate::config::version_pin::VersionPin;
-use crate::monitors::corruption;
+use crate::monitors::comparison;
 use crate::shared::Shared;
 use crate::storage::checksums::add_checksums;
 use crate::storage::index_cache;
@@ -91,7 +91,7 @@ pub(crate) fn restore<D: Disk>(
     .map_err(Refusal::from)?;
     let reader = applier.reader();
     if data_check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {
-        corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
+        comparison::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
     let files = &storage.dir;

@@ -8,6 +8,7 @@ use apply::Applier;
 use bytes::Bytes;
 use platform::Disk;
 use replica::Event;
+use replica::comparison::Marker;
 use replica::origin::Origin;
 use rpc::{AccessLog, ForwardedRequest, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
@@ -19,7 +20,7 @@ use crate::LaunchError;
 use crate::config::version_pin::VersionPin;
 use crate::heal::donor::RunningMember;
 use crate::monitors::defrag_slots::DefragCoordinator;
-use crate::monitors::{cluster_version, corruption, nospace_cause, peer_releases, redundancy};
+use crate::monitors::{cluster_version, comparison, nospace_cause, peer_releases, redundancy};
 use crate::peers::origin_check::OriginCheck;
 use crate::peers::promotion::LocalPromoter;
 use crate::peers::requests::PeerRequests;
@@ -54,6 +55,8 @@ pub(crate) fn start<D: Disk>(
     let version_pin = identity.version_pin;
     let failover_detector = Arc::clone(&identity.failover_detector);
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
+    let marker = Marker::load(shared.config.files());
+    requests.publish_standing(marker.standing());
     let version = version_pin.version_for_peers(applier.cluster().version());
     let transport =
         start_transport(shared, tls, snapshotter, Arc::clone(&requests), version, identity)?;
@@ -62,14 +65,18 @@ pub(crate) fn start<D: Disk>(
     if applier.cluster().is_removed(shared.state.member_id) {
         shared.notices.report_removed();
     }
-    let intervals = corruption::Intervals::new(shared.config);
     transport.handle().spawn(cluster_version::run(Arc::clone(&requests), version_pin));
     let metrics = Arc::clone(&shared.metrics);
     transport.handle().spawn(peer_releases::run(Arc::clone(&requests), metrics));
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
-    let metrics = Arc::clone(&shared.metrics);
-    transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals, metrics));
+    comparison::register_metrics(&shared.metrics, &requests);
+    // Self-healing drives the comparator from its own thread.
+    if shared.self_heal.is_none() {
+        transport.handle().spawn(comparison::run(Arc::clone(&requests), marker));
+    }
+    let intervals = comparison::AlarmIntervals::new(shared.config);
+    transport.handle().spawn(comparison::raise_alarms(Arc::clone(&requests), intervals));
     let redundancy = redundancy::run(
         Arc::clone(&requests),
         Arc::downgrade(&transport),
@@ -263,6 +270,10 @@ impl Owner for EventReceiver {
 
     fn max_learners(&self) -> Option<usize> {
         Some(self.max_learners)
+    }
+
+    fn data_standing(&self) -> Option<&'static str> {
+        self.requests.findings.standing().to_header()
     }
 
     fn standby(&self) -> Option<String> {

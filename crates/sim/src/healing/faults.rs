@@ -136,6 +136,14 @@ impl World {
         true
     }
 
+    /// Kills the process of a node, and changes its database so that only a hash reveals it.
+    pub fn corrupt_silently(&mut self, node: usize) {
+        self.kill(node);
+        let host = &mut self.nodes[node];
+        host.healing.has_lost_data = true;
+        add_corrupt_record(&host.disk, Path::new(DATABASE)).expect("the disk works");
+    }
+
     /// Excludes the two windows in which a wiped member cannot be recognized: before the others
     /// have persisted the bootstrap, and between its removal and its return.
     fn may_lose_data(&self, node: usize) -> bool {
@@ -181,7 +189,7 @@ impl World {
         let is_first =
             host.process.as_ref().is_some_and(|process| process.applier.applied_index() == 0);
         let has_lost_data = host.healing.has_lost_data || self.has_operator_errors();
-        let is_eligible = self.faults_enabled && has_lost_data && is_first && !host.serves();
+        let is_eligible = self.faults_enabled && has_lost_data && is_first && !host.is_admitted();
         if !is_eligible || !self.rng.chance(200_000) {
             return database;
         }

@@ -147,6 +147,7 @@ impl Process {
         }
         if let Some(reader) = output.restored.take() {
             observer.on_installed(&self.applier);
+            self.has_new_data = true;
             self.reader = reader.clone();
             self.watch.push_back(WatchInput::Restored(reader));
         }

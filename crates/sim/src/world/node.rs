@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use platform::MemDisk;
 
 use crate::backups::Backup;
+use crate::comparisons::ComparisonTask;
 use crate::healing::HealingState;
 use crate::operator_errors::Deployment;
 use crate::process::{Identity, Output, Process, STAGES, Stage};
@@ -93,6 +94,8 @@ pub struct Node {
     pub is_corrupted: bool,
     /// Whether a bit has ever flipped on its disk. A `.snap` file stays corrupted after a start.
     pub has_flipped_bit: bool,
+    /// The comparisons of its process, unless self-healing makes them.
+    pub(crate) comparisons: Option<ComparisonTask>,
     /// Its self-healing, in runs that have it.
     pub healing: HealingState,
     /// Its flags and volumes, in runs with operator errors.
@@ -146,6 +149,7 @@ impl Node {
             is_restart_disabled: false,
             is_corrupted: false,
             has_flipped_bit: false,
+            comparisons: None,
             healing: HealingState::default(),
             deployment: Deployment::default(),
             standby: StandbyState::default(),

@@ -2,6 +2,7 @@
 
 mod bottlenecks;
 mod catch_up;
+mod comparisons;
 mod crash;
 mod fault_pairs;
 mod features;

@@ -118,6 +118,7 @@ pub(super) fn different_data(fixture: &mut Fixture) -> Result {
     fixture.cluster.stop(2)?;
     alter(&fixture.cluster.member(2).dir)?;
     fixture.cluster.launch(2, &[])?;
+    fixture.expect_finding("alarms", "critical", "c has stopped serving")?;
     let finding = fixture.expect_finding("hashes", "critical", "the data of c differs")?;
 
     let alarm = |action: &str| {
@@ -138,12 +139,10 @@ pub(super) fn different_data(fixture: &mut Fixture) -> Result {
 
     // The steps of the remedy that are comments, around those that are commands.
     let remedy = text(&finding, "remedy");
-    let mut commands = remedy.lines().filter(|line| !line.starts_with('#'));
-    fixture.run_remedy(&serde_json::json!({ "remedy": commands.next() }))?;
-    let is_saved = fixture.dir.join(format!("{id:x}.db")).exists();
+    let commands = remedy.lines().filter(|line| !line.starts_with('#'));
     fixture.case(
-        "the remedy saves the member's data first",
-        is_saved.then_some(()).ok_or(remedy.to_owned()),
+        "the remedy keeps the member's data",
+        remedy.contains("copy its data directory").then_some(()).ok_or(remedy.to_owned()),
     )?;
     fixture.cluster.stop(2)?;
     std::fs::remove_dir_all(&fixture.cluster.member(2).dir).map_err(|e| e.to_string())?;

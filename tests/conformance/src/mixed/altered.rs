@@ -13,6 +13,8 @@ use crate::database;
 /// Flags that make a member compare its data with the others' before it starts.
 const AT_START: [&str; 2] = ["--feature-gates", "InitialCorruptCheck=true"];
 const CORRUPT: &str = "etcdserver: corrupt cluster";
+/// The error of one of our members that has found its own data to differ.
+const OUTVOTED: &str = "data differs from that of a majority";
 
 /// The event at which a leader compares the members' data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +91,7 @@ impl Fixture<'_> {
         let result = self.cluster.running().into_iter().try_for_each(|via| {
             match self.etcdctl(via, &["put", "k", "v"]) {
                 Err(reason) if reason.contains(CORRUPT) => Ok(()),
+                Err(reason) if via == altered && reason.contains(OUTVOTED) => Ok(()),
                 other => Err(format!("a write through member {via}: {other:?}")),
             }
         });

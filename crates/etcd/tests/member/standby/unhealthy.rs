@@ -5,7 +5,7 @@ use std::io;
 
 use super::*;
 use crate::auto_free::no_space;
-use crate::corruption::{alarms, alter};
+use crate::corruption::{alarms, alter, assert_stopped};
 use crate::space::with_small_disk;
 
 /// Writes 2 MiB through a member.
@@ -75,6 +75,7 @@ fn with_altered_standby(name: &str, standbys: usize) -> Cluster {
     cluster.take(standbys).terminate();
     alter(&cluster.data(standbys));
     cluster.insert(standbys, standby(&cluster, standbys).start());
+    assert_stopped(cluster.server(standbys));
     cluster
 }
 
@@ -83,14 +84,12 @@ fn a_move_is_rejected_until_the_standby_with_other_data_is_removed() {
     let cluster = with_altered_standby("standby-differs-move", 2);
     let assert_no_move = || {
         let rejection = run(&cluster, 1..3, "standby move --yes").expect_err("a refusal");
-        for part in ["the data of n2 differs", "etcdctl doctor", "has changed nothing"] {
-            assert_contains(&rejection, part);
-        }
+        assert_contains(&rejection, "the data of n2 is damaged");
         assert_eq!(voters(&cluster, 0), ["n0"]);
     };
     assert_no_move();
     eventually("the finding", || {
-        run(&cluster, 0..1, DOCTOR).err().filter(|text| text.contains("the data of n2 differs"))
+        run(&cluster, 0..1, DOCTOR).err().filter(|text| text.contains("n2 has stopped serving"))
     });
     cluster.put(0, "second");
     let compact = format!("compaction {}", header(&cluster, 0).revision);
@@ -104,13 +103,12 @@ fn a_move_is_rejected_until_the_standby_with_other_data_is_removed() {
 }
 
 #[test]
-fn a_standby_with_other_data_stops_no_start_and_raises_the_alarm_only_as_a_voter() {
+fn a_standby_with_other_data_stops_no_start_raises_no_alarm_and_is_not_promoted() {
     let mut cluster = with_altered_standby("standby-differs", 1);
     let id = cluster.id(1);
     cluster.take(0).terminate();
     let checks = ["--corrupt-check-time=200ms", "--feature-gates=InitialCorruptCheck=true"];
     let mut voter = cluster.launch(0, 1, "new").flags(&checks).start();
-    voter.wait_for_text("a learner has other data");
     voter.wait_for_text("finished peer corruption check");
     cluster.insert(0, voter);
     let series = format!(r#"etcd_server_learner_data_differs{{server_id="{id:x}"}}"#);
@@ -118,7 +116,8 @@ fn a_standby_with_other_data_stops_no_start_and_raises_the_alarm_only_as_a_voter
     eventually("the metric", &is_shown);
     assert_eq!(alarms(&cluster, 0), []);
 
-    eventually("the promotion", || run(&cluster, 0..1, &format!("member promote {id:x}")).ok());
-    eventually("the alarm", || alarms(&cluster, 0).pop());
+    let rejection = run(&cluster, 0..1, &format!("member promote {id:x}")).expect_err("a refusal");
+    assert_contains(&rejection, "can only promote a learner member which is in sync");
+    run(&cluster, 0..1, &format!("member remove {id:x}")).expect("a removal");
     assert!(!is_shown());
 }

@@ -142,11 +142,9 @@ pub(super) async fn health(shared: &Shared, query: &str) -> HttpResponse {
     let excluded: Vec<String> = query_values(query, "exclude").collect();
     let is_serializable = query_values(query, "serializable").next().as_deref() == Some("true");
     // The serializable form also serves as a liveness probe, which must pass during a long startup.
-    let requirement = if is_serializable && !shared.state.is_superseded() {
-        Requirement::Nothing
-    } else {
-        Requirement::Service
-    };
+    let is_fenced = shared.state.is_superseded() || shared.state.is_outvoted();
+    let requirement =
+        if is_serializable && !is_fenced { Requirement::Nothing } else { Requirement::Service };
     let reason = if let Err(denial) = shared.check_gate(requirement).await {
         denial
     } else if let Some(alarm) = active_alarm(shared, &excluded) {

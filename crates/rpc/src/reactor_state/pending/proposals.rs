@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
-use api::service::Rpc;
 use bytes::Bytes;
 use mvcc::quota::QuotaReservation;
 use replica::admission::{Admission, Call, Ended, KeyScope, Member, Stage};
@@ -246,7 +245,7 @@ impl Proposals {
     ) -> Result<(), Error> {
         let proposal = replica::ConfProposal {
             change: raft::ConfChange { id: self.ids.next_id(), ..change },
-            needs_ready_learner: call.rpc == Rpc::ClusterMemberPromote,
+            needs_ready_learner: false,
         };
         let pending_proposal = PendingProposal { call: *call, data: Bytes::new(), attachment };
         self.admission.add_change(proposal, pending_proposal)

@@ -1,0 +1,236 @@
+//! The verdicts of comparisons, and what a member makes of them. Member 1 is the local one, members
+//! 1 to 3 vote, and member 4 is a learner.
+
+use std::time::Duration;
+
+use backend::Backend;
+use cluster::{Cluster, Contact, Member};
+use mvcc::{CompactionProgress, KvHash, Store};
+use platform::MemDisk;
+use replica::comparison::{
+    Comparator, Comparison, LocalView, Marker, PeerHash, Plan, Purpose, Response, Standing, Verdict,
+};
+use replica::data_dir::DataDir;
+
+const LARGE_BYTES: u64 = 1 << 30;
+
+struct Database {
+    backend: Backend,
+    store: Store,
+}
+
+impl Database {
+    /// A store with one key, at revision 2.
+    fn new() -> Self {
+        let opened = Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
+        let (mut backend, _) = opened.expect("a backend");
+        let (store, _) = Store::restore(&mut backend).expect("a store");
+        let mut database = Self { backend, store };
+        database.put();
+        database
+    }
+
+    fn put(&mut self) {
+        let mut txn = self.store.begin(&mut self.backend, false);
+        txn.put(b"k", b"v", 0, false).expect("a put");
+        assert!(txn.finish().is_some());
+    }
+
+    fn delete(&mut self) {
+        let mut txn = self.store.begin(&mut self.backend, false);
+        txn.delete_range(b"k", b"", false).expect("a deletion");
+        assert!(txn.finish().is_some());
+    }
+
+    fn compact(&mut self, revision: i64) {
+        self.store.compact(&mut self.backend, revision).expect("a compaction");
+        while self.store.compaction_step(&mut self.backend, 100).expect("a step")
+            != CompactionProgress::Idle
+        {}
+    }
+
+    fn respond(&self, revision: i64) -> Response {
+        let (hash, revision) = match self.store.reader().hash_kv(revision) {
+            Ok((hash, revision)) => (PeerHash::Known(hash), Some(revision)),
+            Err(mvcc::Error::Compacted) => (PeerHash::Compacted, None),
+            Err(_) => (PeerHash::Future, None),
+        };
+        Response { revision, ..Response::new(hash, true) }
+    }
+
+    /// A comparison in which both other voters have the data of `peer`.
+    fn compare(&self, peer: &Self, revision: i64) -> Comparison {
+        let mut comparison = Comparison::begin(&self.store.reader(), revision).expect("a hash");
+        comparison.responses.extend([2, 3].map(|id| (id, peer.respond(revision))));
+        comparison
+    }
+}
+
+fn cluster() -> Cluster {
+    let member = |id| Member { id, is_learner: id == 4, ..Member::default() };
+    let mut cluster = Cluster::from_members(1, (1..=4).map(member));
+    cluster.set_ids(1, 1);
+    cluster
+}
+
+/// A comparison of a current member whose hash is 7. The peers have these IDs and hashes.
+fn comparison(peers: &[(u64, u32)]) -> Comparison {
+    let hash = |hash| KvHash { hash, compact_revision: -1, revision: 2 };
+    let mut comparison = Comparison::of(hash(7));
+    let response = |value| Response::new(PeerHash::Known(hash(value)), true);
+    comparison.responses.extend(peers.iter().map(|(id, value)| (*id, response(*value))));
+    comparison.record_read(&Database::new().store.reader());
+    comparison
+}
+
+#[test]
+fn a_majority_of_the_voters_decides_who_is_wrong() {
+    for (peers, verdict, alarms) in [
+        (&[(2, 7), (3, 7), (4, 7)][..], Verdict::Confirmed, &[][..]),
+        (&[(2, 7), (3, 8)], Verdict::Confirmed, &[3]),
+        (&[(2, 7), (4, 8)], Verdict::Confirmed, &[4]),
+        (&[(2, 8), (3, 8)], Verdict::Outvoted, &[1]),
+        (&[(2, 8), (3, 9)], Verdict::Disputed, &[0]),
+        (&[(2, 8), (4, 8)], Verdict::Disputed, &[0]),
+        (&[(4, 7)], Verdict::Unknown, &[]),
+    ] {
+        assert_eq!(comparison(peers).verdict(&cluster()), verdict, "{peers:?}");
+        assert_eq!(comparison(peers).alarms(&cluster()), alarms, "{peers:?}");
+    }
+}
+
+#[test]
+fn a_standby_gets_no_alarm_and_an_outvoted_member_no_vote() {
+    let mut comparison = comparison(&[(2, 8), (4, 8)]);
+    comparison.responses.entry(2).and_modify(|peer| peer.standing = Standing::Outvoted);
+    comparison.responses.entry(4).and_modify(|peer| peer.contact = Contact::Standby(1));
+    assert_eq!(comparison.verdict(&cluster()), Verdict::Unknown);
+    assert_eq!(comparison.alarms(&cluster()), [2]);
+}
+
+#[test]
+fn members_at_any_two_points_of_one_history_never_differ() {
+    // Some compactions are at a revision without keys.
+    let steps: [fn(&mut Database); 9] = [
+        |database| database.compact(2),
+        Database::delete,
+        |database| database.compact(3),
+        Database::put,
+        Database::put,
+        |database| database.compact(4),
+        Database::delete,
+        Database::put,
+        |database| database.compact(6),
+    ];
+    let after = |count: usize| {
+        let mut database = Database::new();
+        steps[..count].iter().for_each(|step| step(&mut database));
+        database
+    };
+    for local in (0..=steps.len()).map(after) {
+        let reader = local.store.reader();
+        let revisions = [Some(Plan::newest(&reader).revision), Some(reader.compact_revision())];
+        for peer in (0..=steps.len()).map(after) {
+            for revision in revisions.into_iter().flatten().filter(|revision| *revision >= 0) {
+                let mut comparison = local.compare(&peer, revision);
+                comparison.responses.values_mut().for_each(|peer| peer.is_current = false);
+                assert!(comparison.alarms(&cluster()).is_empty(), "{comparison:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_member_with_more_or_fewer_revisions_is_outvoted_only_once_all_have_caught_up() {
+    let short = Database::new();
+    let mut long = Database::new();
+    long.put();
+    let mut compacted = Database::new();
+    compacted.put();
+    compacted.compact(3);
+    for (local, peer) in [(&short, &long), (&long, &short), (&short, &compacted)] {
+        let reader = local.store.reader();
+        let mut comparison = local.compare(peer, reader.current_revision());
+        assert_ne!(comparison.verdict(&cluster()), Verdict::Outvoted);
+        comparison.record_read(&reader);
+        assert_eq!(comparison.verdict(&cluster()), Verdict::Outvoted);
+    }
+}
+
+/// Polls for `seconds`, and answers each comparison with these hashes. Returns the plans.
+fn drive(
+    comparator: &mut Comparator,
+    database: &Database,
+    database_bytes: u64,
+    seconds: std::ops::Range<u64>,
+    peers: &[(u64, u32)],
+) -> Vec<Plan> {
+    let cluster = &cluster();
+    let reader = &database.store.reader();
+    let mut plans = Vec::new();
+    for uptime in seconds.map(Duration::from_secs) {
+        let view = LocalView { uptime, cluster, connected: 3, reader, database_bytes };
+        if let Some(purpose) = comparator.poll(view) {
+            let plan = comparator.plan(purpose, view);
+            let comparison = comparison(peers);
+            let is_compared = plan.is_some() && purpose == Purpose::Newest;
+            comparator.finish(purpose, is_compared.then_some(&comparison), view);
+            plans.extend(plan);
+        }
+    }
+    plans
+}
+
+#[test]
+fn only_a_repeated_verdict_stops_a_member_and_then_for_the_rest_of_its_run() {
+    let database = Database::new();
+    let mut comparator = Comparator::new(Standing::Unverified);
+    let mut run = |seconds, peers: &[_]| {
+        drive(&mut comparator, &database, 0, seconds, peers);
+        comparator.standing()
+    };
+    assert_eq!(run(0..1, &[(2, 8), (3, 8)]), Standing::Unverified);
+    assert_eq!(run(1..9, &[(2, 7), (3, 7)]), Standing::Sound);
+    assert_eq!(run(9..99, &[(2, 8)]), Standing::Disputed);
+    assert_eq!(run(99..199, &[(2, 8), (3, 8)]), Standing::Outvoted);
+    assert_eq!(run(199..999, &[(2, 7), (3, 7)]), Standing::Outvoted);
+}
+
+#[test]
+fn a_restarted_member_stays_stopped_until_a_majority_confirms_its_data() {
+    let files = DataDir::new(MemDisk::new(), "/data".as_ref(), None);
+    files.make_dir(&files.member_dir()).expect("a directory");
+    Marker::load(files.clone()).update(Standing::Outvoted).expect("a marker");
+    let files = DataDir { disk: files.disk.crashed(), ..files };
+    for (peers, standing) in [
+        (&[][..], Standing::Outvoted),
+        (&[(2, 8)], Standing::Outvoted),
+        (&[(2, 7)], Standing::Sound),
+    ] {
+        let mut marker = Marker::load(files.clone());
+        let mut comparator = Comparator::new(marker.standing());
+        drive(&mut comparator, &Database::new(), 0, 0..100, peers);
+        assert_eq!(comparator.standing(), standing, "{peers:?}");
+        marker.update(standing).expect("a disk");
+    }
+    assert_eq!(Marker::load(files).standing(), Standing::Unverified);
+}
+
+#[test]
+fn a_large_database_is_hashed_rarely_and_never_by_etcd() {
+    let mut database = Database::new();
+    let mut comparator = Comparator::new(Standing::Unverified);
+    let mut plans = Vec::new();
+    // A day with a compaction every five minutes. Four members hash 256 KiB a second.
+    for start in (0..24 * 60 * 60).step_by(300) {
+        database.put();
+        let reader = database.store.reader();
+        database.compact(reader.current_revision() - 1);
+        for plan in drive(&mut comparator, &database, LARGE_BYTES, start..start + 10, &[(2, 7)]) {
+            assert!(!plan.asks_etcd || plan.revision < reader.compact_revision(), "{plan:?}");
+            plans.push(plan);
+        }
+    }
+    let computed = plans.iter().filter(|plan| !plan.asks_etcd).count();
+    assert_eq!((computed, plans.len() - computed), (6, 287));
+}
