@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sim::tears::{EVENTS, Scenario};
+use sim::tears::Scenario;
 
 #[test]
 fn a_cluster_survives_torn_membership_changes_and_snapshots() {
@@ -14,5 +14,9 @@ fn a_cluster_survives_torn_membership_changes_and_snapshots() {
             events.extend(report.counts.into_keys());
         }
     }
-    assert!(EVENTS.iter().all(|event| events.contains(event)), "{events:?}");
+    for event in
+        ["torn membership change", "torn snapshot with entries", "restart with a lost commit index"]
+    {
+        assert!(events.contains(event), "no run has a {event}");
+    }
 }
