@@ -81,8 +81,8 @@ impl World {
         }
     }
 
-    /// The victim misses four changes. After the tear, it is alone with another initial member: they
-    /// are a quorum of the former cluster, but not of the present one.
+    /// The victim misses four changes. After the tear, it is alone with another initial member:
+    /// they are a quorum of the former cluster, but not of the present one.
     fn tear_changes(&mut self, victim: usize) {
         self.kill(victim);
         for _ in 0..2 {

@@ -296,7 +296,7 @@ impl<D: Disk> Wal<D> {
     /// Whether an entry must not be on disk without the hard state that is saved with it.
     // DIFF(etcd): etcd saves these entries like any others.
     fn relies_on_next_state(&self, entry: &Entry) -> bool {
-        // A restart would ignore the snapshot, and find a gap or a conflicting log before the entry.
+        // A restart would ignore the snapshot, and find a gap or another log before the entry.
         let mut follows_snapshot = self.uncommitted_snapshot.is_some();
         // A restart would not know that the change before it is committed, and could count a quorum
         // in a configuration that is two changes old.
@@ -477,8 +477,8 @@ impl<D: Disk> Wal<D> {
         self.flush_with(File::write_all_at)
     }
 
-    /// Like [`Wal::flush`], but writes the first sector only when the others are on disk. Until then
-    /// the WAL ends before these records, for etcd as for us, because their first length is zero.
+    /// Like [`Wal::flush`], but writes the first sector only when the others are on disk. Until
+    /// then the first length is zero, so the WAL ends before these records, also for etcd.
     fn flush_first_sector_last(&mut self) -> Result<(), Error> {
         let first_len = SECTOR_BYTES - self.offset % SECTOR_BYTES;
         let rest = self.encoder.buf.get(first_len as usize..).unwrap_or_default();
