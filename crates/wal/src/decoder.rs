@@ -11,8 +11,8 @@ use crate::names::SegmentName;
 use crate::record::{FRAME_BYTES, Frame, RawRecord, RecordType};
 use crate::{Error, Reason};
 
-/// The smallest unit that a disk writes: a crash can tear a write between two sectors, never within
-/// one.
+/// The smallest unit that a disk writes. After a crash, any sector of a write may be missing. The
+/// last one that is there may also end early, if it was written while the data was being copied.
 pub(crate) const SECTOR_BYTES: u64 = 512;
 /// How many bytes are read at once, unless a record is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -23,6 +23,9 @@ const RECORD_HEADER_MAX: u64 = 32;
 const GAP_SEARCH_BYTES_MAX: u64 = 1 << 20;
 /// How many consecutive records are examined in that search.
 const CHAINED_RECORDS_MAX: usize = 64;
+
+/// The polynomial of CRC-32C, with its bits reversed.
+const CRC_POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// A segment to read.
 #[derive(Debug)]
@@ -146,7 +149,9 @@ impl<'a, F: File> Decoder<'a, F> {
                 }
                 FrameResult::End if !self.is_header_read => return Err(self.error(Reason::Torn)),
                 FrameResult::End => {
-                    self.expect_zero_sector()?;
+                    if !self.is_zero_to_sector_end(self.offset)? {
+                        return Err(self.error(Reason::Malformed("record length")));
+                    }
                     self.check_no_synced_records_follow(None)?;
                     return Ok(Next::End);
                 }
@@ -236,17 +241,14 @@ impl<'a, F: File> Decoder<'a, F> {
         Ok(FrameResult::Record(record))
     }
 
-    /// Fails if other bytes follow a length of zero in the same sector: sectors are written whole,
-    /// so the rest of the sector in which the WAL ends must be zero.
-    fn expect_zero_sector(&mut self) -> Result<(), Error> {
+    /// Whether only zeros follow from `offset` to the end of its sector. No write leaves a gap
+    /// within a sector, so that holds wherever the WAL ends.
+    fn is_zero_to_sector_end(&mut self, offset: u64) -> Result<bool, Error> {
         let len = self.segments.get(self.segment_index).map_or(0, |source| source.len);
-        let end = self.offset.next_multiple_of(SECTOR_BYTES).min(len);
-        let start = self.fill(self.offset, end - self.offset)?;
-        let rest = self.window.get(start..start + (end - self.offset) as usize);
-        if rest.is_some_and(|rest| rest.iter().any(|&byte| byte != 0)) {
-            return Err(self.error(Reason::Malformed("record length")));
-        }
-        Ok(())
+        let end = offset.next_multiple_of(SECTOR_BYTES).min(len);
+        let start = self.fill(offset, end - offset)?;
+        let rest = self.window.get(start..start + (end - offset) as usize).unwrap_or_default();
+        Ok(rest.iter().all(|&byte| byte == 0))
     }
 
     /// Fails if the records after the end of the WAL prove that the missing ones had been fsynced.
@@ -330,7 +332,7 @@ impl<'a, F: File> Decoder<'a, F> {
     ///
     /// `range` is the part of the window that holds the available bytes of the record.
     fn classify_invalid_record(
-        &self,
+        &mut self,
         frame: Frame,
         range: &Range<usize>,
         reason: Reason,
@@ -343,10 +345,14 @@ impl<'a, F: File> Decoder<'a, F> {
         if known_bug!("zeroed-tail-blocks-startup") && !is_truncated {
             return Err(self.error(reason));
         }
-        if !self.may_be_torn() || !is_torn(self.offset, frame.record_len, record, is_truncated) {
+        let kind = type_of(record, frame.record_len);
+        let is_torn = is_torn(self.offset, frame.record_len, record, is_truncated)
+            || (!is_truncated
+                && is_cut_off(record, &reason)
+                && self.is_zero_to_sector_end(self.offset + FRAME_BYTES + frame.record_len)?);
+        if !self.may_be_torn() || !is_torn {
             return Err(self.error(reason));
         }
-        let kind = type_of(record, frame.record_len);
         Ok(FrameResult::Torn(
             kind.map(|kind| TornRecord { kind, end: self.offset + FRAME_BYTES + frame.body_len() }),
         ))
@@ -388,10 +394,59 @@ impl<'a, F: File> Decoder<'a, F> {
 fn is_torn(frame_offset: u64, declared_len: u64, record: &[u8], is_truncated: bool) -> bool {
     let zero_sector_start = zero_sector(frame_offset + FRAME_BYTES, record);
     let readable_len = zero_sector_start.unwrap_or(record.len());
-    let header = record.get(..readable_len).unwrap_or_default();
-    let is_length_consistent =
-        length_from_fields(header).is_none_or(|length| length == declared_len);
-    (is_truncated || zero_sector_start.is_some()) && is_length_consistent
+    let written = without_trailing_zeros(record.get(..readable_len).unwrap_or_default());
+    (is_truncated || zero_sector_start.is_some()) && fits_length(written, declared_len)
+}
+
+/// Whether the write of a broken record can have ended within a sector, so that zeros follow.
+///
+/// An acknowledged record may end in zeros, too. The difference of the checksums tells the two
+/// apart, because it depends only on the bits that differ. The missing bytes must explain it, and
+/// neither one other byte nor a single bit may.
+/// DIFF(etcd): etcd refuses to start.
+fn is_cut_off(record: &[u8], reason: &Reason) -> bool {
+    let written = without_trailing_zeros(record);
+    let missing = record.len() - written.len();
+    if missing == 0 || !fits_length(written, record.len() as u64) {
+        return false;
+    }
+    let Reason::Crc { expected, computed } = *reason else { return true };
+    let mut difference = expected ^ computed;
+    let mut is_explained = missing >= size_of::<u32>();
+    // The stored checksum itself may have changed.
+    if is_one_varint_byte(difference) {
+        return false;
+    }
+    for distance in 1..=record.len() {
+        // The change that would cause the difference, if it began this far before the end.
+        difference = (0..u8::BITS).fold(difference, |crc, _| undo_crc_step(crc));
+        if difference <= u32::from(u8::MAX) && (distance > missing || difference.is_power_of_two())
+        {
+            return false;
+        }
+        is_explained |=
+            distance == missing && difference.leading_zeros() as usize + 8 * missing >= 32;
+    }
+    is_explained
+}
+
+/// Whether these bits of a number are stored in one byte of its varint.
+fn is_one_varint_byte(bits: u32) -> bool {
+    bits.checked_shr(bits.trailing_zeros() / 7 * 7).is_some_and(|byte| byte < 0x80)
+}
+
+/// The state of CRC-32C before it has taken a zero bit.
+const fn undo_crc_step(crc: u32) -> u32 {
+    if crc >> 31 == 1 { (crc ^ CRC_POLYNOMIAL) << 1 | 1 } else { crc << 1 }
+}
+
+fn without_trailing_zeros(bytes: &[u8]) -> &[u8] {
+    &bytes[..bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1)]
+}
+
+/// Whether the fields in the first bytes of a record agree with its length, as far as they go.
+fn fits_length(written: &[u8], declared_len: u64) -> bool {
+    length_from_fields(written).is_none_or(|length| length == declared_len)
 }
 
 /// Whether consecutive records prove that the first of them had been fsynced: another record

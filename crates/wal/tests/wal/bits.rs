@@ -148,3 +148,64 @@ fn a_segment_begins_with_its_header() {
         assert!(err.starts_with("wal: a segment must begin with"), "{err}");
     }
 }
+
+/// A WAL whose last write is `step`, and the positions of that write's bytes.
+fn with_last_write(step: Step) -> (Vec<(PathBuf, Vec<u8>)>, Range<usize>) {
+    let mut steps = vec![Step::Save(state(2, ID, 0), vec![entry(2, 1, "acknowledged")])];
+    let end = |files: &[(PathBuf, Vec<u8>)]| {
+        let last = header_ranges(&files[0].1).pop().expect("a record").start;
+        last + 8 + usize::from(files[0].1[last])
+    };
+    let start = end(&written(&steps)).next_multiple_of(8);
+    steps.push(step);
+    let files = written(&steps);
+    let bytes = start..end(&files);
+    (files, bytes)
+}
+
+fn last_writes() -> [Step; 4] {
+    [
+        Step::Save(HardState::default(), vec![entry(2, 2, vec![7; 200])]),
+        Step::Save(HardState::default(), vec![entry(2, 2, [&b"value"[..], &[0; 30]].concat())]),
+        Step::Save(state(3, ID, 0), Vec::new()),
+        Step::Save(state(3, ID, 3), vec![entry(3, 2, "a"), entry(3, 3, "ends in 7")]),
+    ]
+}
+
+#[test]
+fn a_write_that_ends_within_a_sector_is_truncated() {
+    for step in last_writes() {
+        let (files, bytes) = with_last_write(step);
+        for cut in bytes.clone() {
+            let mut torn = files.clone();
+            torn[0].1[cut..].fill(0);
+            let record_end = header_ranges(&files[0].1)
+                .iter()
+                .map(|header| header.start + 8 + usize::from(files[0].1[header.start]))
+                .find(|end| *end > cut);
+            let lost = &files[0].1[cut..record_end.expect("a record")];
+            // The loss of one bit is indistinguishable from corruption.
+            if lost.iter().map(|byte| byte.count_ones()).sum::<u32>() != 1 {
+                let (_, replay) = open(&disk_with(&torn), SEGMENT_BYTES)
+                    .unwrap_or_else(|err| panic!("{cut} of {bytes:?}: {err}"));
+                assert_eq!(replay.entries[0].data, "acknowledged");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_changed_byte_in_the_last_record_is_refused_even_if_that_ends_in_zeros() {
+    for step in last_writes() {
+        let (files, bytes) = with_last_write(step);
+        let data = header_ranges(&files[0].1).pop().expect("a record").end..bytes.end;
+        for at in data {
+            for mask in [1, 2, 0x10, 0x80, 0x5a, 0xff] {
+                let mut corrupted = files.clone();
+                corrupted[0].1[at] ^= mask;
+                let result = open(&disk_with(&corrupted), SEGMENT_BYTES);
+                assert!(result.is_err(), "{at} of {bytes:?} with {mask:x}");
+            }
+        }
+    }
+}
