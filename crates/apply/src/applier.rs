@@ -29,7 +29,7 @@ use crate::quota::has_room;
 use crate::{AutoCompaction, DefragRatio, Stats};
 
 pub use learner::LearnerSpace;
-pub use restore::RestoreError;
+pub use restore::{RestoreError, check_database};
 
 /// Options of an [`Applier`].
 #[derive(Clone, Debug)]

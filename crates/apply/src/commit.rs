@@ -344,6 +344,12 @@ impl CommitWaiters {
         {
             let view = view();
             let metadata = snapshot_metadata(&view);
+            // The message has waited for so long that a later leader's entries are applied. Raft
+            // has forgotten it, and its receiver would have a log that is ahead of its term.
+            // DIFF(etcd): etcd sends it.
+            if metadata.term > message.term {
+                continue;
+            }
             message.snapshot = Some(Box::new(Snapshot { data: data(), metadata }));
             out.snapshots.push((message, view));
         }

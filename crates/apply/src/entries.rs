@@ -6,6 +6,7 @@ use api::internal::{InternalRequestRef, OpRef};
 use backend::LastRequest;
 use bytes::Bytes;
 use known_bugs::known_bug;
+use raft::ConfChangeType::{AddLearnerNode, AddNode};
 use raft::{Entry, EntryType};
 
 use crate::execute::{ApplyResult, DecodeFailure};
@@ -172,6 +173,12 @@ impl Applier {
         let result = match self.cluster.apply_conf_change(&change, &mut self.backend) {
             Ok(membership_change) => {
                 self.conf_state = self.cluster.conf_state();
+                // The type of a change can contradict its context. Raft gets the stored role, as it
+                // would after a restart.
+                if matches!(change.change_type, AddNode | AddLearnerNode) {
+                    let is_learner = self.conf_state.learners.contains(&change.node_id);
+                    change.change_type = if is_learner { AddLearnerNode } else { AddNode };
+                }
                 self.cluster.save_conf_state(&mut self.backend);
                 out.is_removed |=
                     membership_change == cluster::MembershipChange::Removed(self.options.member_id);

@@ -37,7 +37,7 @@ mod stats;
 mod tables;
 mod txn;
 
-pub use applier::{Applier, LearnerSpace, Options, RestoreError, Settings};
+pub use applier::{Applier, LearnerSpace, Options, RestoreError, Settings, check_database};
 pub use apply_queue::ApplyQueue;
 pub use compactor::AutoCompaction;
 pub use deferred_ranges::UnfinishedReply;

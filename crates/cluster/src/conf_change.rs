@@ -14,6 +14,9 @@ pub enum ConfChangeError {
     /// The member with this ID was removed, and IDs are never used again.
     #[error("membership: ID removed")]
     IdRemoved,
+    /// Raft reserves this ID.
+    #[error("membership: ID {0:x} is reserved")]
+    IdReserved(u64),
     /// There already is a member with this ID.
     #[error("membership: ID exists")]
     IdExists,
@@ -84,6 +87,10 @@ impl Cluster {
                 }
                 if current.is_some() {
                     return Err(ConfChangeError::IdExists);
+                }
+                // DIFF(etcd): etcd stores such a member, and its Raft ignores or misroutes it.
+                if !is_member_id(id) {
+                    return Err(ConfChangeError::IdReserved(id));
                 }
                 self.check_peer_urls_unused(&context.member)?;
                 let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
@@ -171,6 +178,12 @@ impl Cluster {
         }
         Ok(planned)
     }
+}
+
+/// Whether a member can have this ID. Raft uses the others for no member, and for local threads.
+#[must_use]
+pub const fn is_member_id(id: u64) -> bool {
+    id != raft::NONE && !raft::is_local_target(id)
 }
 
 fn check_member_id(id: u64, member: &Member) -> Result<(), ConfChangeError> {

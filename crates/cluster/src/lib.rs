@@ -34,7 +34,7 @@ mod version;
 
 pub use alarm::Alarms;
 pub use cluster::Cluster;
-pub use conf_change::{ConfChangeError, MembershipChange};
+pub use conf_change::{ConfChangeError, MembershipChange, is_member_id};
 pub use contact::Contact;
 pub use denylist::removal;
 pub use initial::{InitialCluster, parse_urls};

@@ -117,6 +117,22 @@ impl LoggedMembers {
         }
     }
 
+    /// Takes the changes of entries that are not at hand from a database that has applied them.
+    /// Only the records that no change can explain remain to be corrected.
+    pub fn follow(&mut self, stored: &Cluster) {
+        self.voters.retain(|id| !stored.is_removed(*id));
+        self.learners.retain(|id| !stored.is_removed(*id));
+        for member in stored.members() {
+            if !member.is_learner {
+                self.learners.remove(&member.id);
+                self.voters.insert(member.id);
+            } else if !self.voters.contains(&member.id) {
+                self.learners.insert(member.id);
+            }
+            self.details.remove(&member.id);
+        }
+    }
+
     /// Applies the attributes that a member has published after the snapshot.
     pub fn publish(&mut self, id: u64, attributes: Attributes) {
         if let Some(member) = self.details.get_mut(&id) {

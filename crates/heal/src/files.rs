@@ -25,6 +25,7 @@ pub fn is_data_loss(refusal: &Refusal) -> bool {
         | Refusal::Older(_)
         | Refusal::Foreign(_)
         | Refusal::LostWal { .. }
+        | Refusal::NeedsEtcd { .. }
         | Refusal::CommitBeyondWal { .. }
         | Refusal::NoMemberId => false,
     }

@@ -56,6 +56,17 @@ pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
     Ok(Restored { index, revision, leases, leaves })
 }
 
+/// Reads all records like [`restore`], but keeps none. Returns the revision of the newest.
+pub(crate) fn check(backend: &backend::Reader) -> Result<i64, Error> {
+    let mut newest = None;
+    let mut has_repeated_revision = false;
+    scan(backend, |_, entry| {
+        let rev = entry.change.rev();
+        has_repeated_revision |= newest.replace(rev) == Some(rev);
+    })?;
+    if has_repeated_revision { Err(OUT_OF_ORDER) } else { Ok(newest.map_or(1, |rev| rev.main)) }
+}
+
 /// Calls `visit` with each record and its key, in revision order.
 fn scan(
     backend: &backend::Reader,

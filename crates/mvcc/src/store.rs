@@ -68,6 +68,15 @@ impl Store {
         Ok(Self::load(backend_reader, index, revision)?.reader)
     }
 
+    /// Checks that a store can be restored from a database, without the memory for its index.
+    ///
+    /// # Errors
+    /// If the backend fails or is corrupted.
+    pub fn check(backend_reader: backend::Reader) -> Result<(), Error> {
+        let revision = restore::check(&backend_reader)?;
+        Self::load(backend_reader, Index::default(), revision).map(drop)
+    }
+
     /// `revision` is that of the newest record.
     fn load(backend_reader: backend::Reader, index: Index, revision: i64) -> Result<Self, Error> {
         let scheduled_rev = read_compact_rev(&backend_reader, SCHEDULED_COMPACT_KEY)?;

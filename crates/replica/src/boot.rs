@@ -10,14 +10,16 @@
 //!    records the [`ForceFlag`].
 //!
 //! Files change only in the last step, so a member that refuses to start leaves them as they were.
-//! The exceptions are a first start, and a database that must catch up with the newest snapshot.
-//! Between the steps the server logs, and queries other members.
+//! The exceptions are a first start, a database that must catch up with the newest snapshot, and a
+//! WAL that must catch up with the database. Between the steps the server logs, and queries other
+//! members.
 
 mod error;
 mod first_start;
 mod force;
 mod force_flag;
 mod open;
+mod outrun;
 mod prepare;
 mod replay;
 mod restart;
@@ -41,6 +43,7 @@ pub use self::start::{Options, Start};
 pub use self::state::State;
 pub use self::storage::{Storage, Writers};
 use crate::Boot;
+use crate::origin::Beginning;
 
 /// The parts of a member that come from its data directory.
 #[derive(Debug)]
@@ -49,8 +52,8 @@ pub struct Loaded<D: Disk> {
     pub member_id: u64,
     /// The members at the last applied entry.
     pub cluster: Cluster,
-    /// Whether its WAL proves that the cluster began without data, and not with a restore.
-    pub began_empty: bool,
+    /// What its WAL shows about the data with which it began.
+    pub beginning: Beginning,
     /// Its database.
     pub backend: Backend,
     /// Its files.

@@ -37,6 +37,7 @@ mod message;
 pub mod origin;
 mod pairing;
 mod reads;
+pub mod received;
 pub mod relay;
 mod replica;
 mod retention;

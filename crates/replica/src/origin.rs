@@ -7,20 +7,24 @@
 //! one that began with other data.
 //!
 //! A member that does not know its origin tells none, and accepts all. It may be a member of etcd,
-//! or one that has joined later.
+//! or one that has joined later. A leader's snapshot replaces all data, so a member that receives
+//! one from such a leader no longer knows its origin either.
 //!
 //! DIFF(etcd): etcd's members form a cluster, and each keeps its own data.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 
 use crate::data_dir::{DataDir, StateFile};
-use crate::{Boot, founding, handshake};
+use crate::{Boot, founding, handshake, pairing};
 use apply::Applier;
 use backend::Bucket;
+use bolt::ReadTx;
 use bytes::Bytes;
 use platform::Disk;
 use raft::EntryId;
+use wal::SnapshotRecord;
 
 /// The size of an encoded [`Origin`].
 const ENCODED_BYTES: usize = 12;
@@ -33,6 +37,49 @@ pub struct Origin {
     pub revision: i64,
     /// The CRC-32C of its keys with their history, and of its leases, alarms, users and roles.
     pub checksum: u32,
+}
+
+/// What a WAL shows about the data with which its member began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Beginning {
+    /// Its cluster began without data.
+    Empty,
+    /// etcd may have replaced that data by a leader's snapshot, and keeps no record of the origin.
+    Replaced,
+    /// Nothing.
+    Unknown,
+}
+
+impl Beginning {
+    /// `snapshots` are the WAL's valid snapshots.
+    pub(crate) fn of<D: Disk>(
+        files: &DataDir<D>,
+        snapshots: &[SnapshotRecord],
+        database: Option<&ReadTx>,
+    ) -> Self {
+        let is_empty = pairing::began_empty(files, snapshots);
+        if (is_empty || files.has(StateFile::Origin))
+            && database.is_some_and(pairing::is_written_by_etcd)
+            && !has_only_own_snapshots(files, snapshots)
+        {
+            return Self::Replaced;
+        }
+        if is_empty { Self::Empty } else { Self::Unknown }
+    }
+}
+
+/// Whether the WAL is complete, and has the last entry of each of its snapshots. A member takes a
+/// leader's snapshot only if it lacks that entry.
+fn has_only_own_snapshots<D: Disk>(files: &DataDir<D>, snapshots: &[SnapshotRecord]) -> bool {
+    let [SnapshotRecord { index: 0, .. }, later @ ..] = snapshots else { return false };
+    let mut missing: BTreeSet<_> = later.iter().map(|record| (record.index, record.term)).collect();
+    if !missing.is_empty() {
+        // Entries that cannot be read stay missing.
+        let _ = wal::visit_entries(&files.disk, &files.wal_dir, 0, |entry| {
+            missing.remove(&(entry.index, entry.term));
+        });
+    }
+    missing.is_empty()
 }
 
 /// Why the origin of a restored member cannot be determined.
@@ -54,31 +101,37 @@ impl Origin {
     pub const EMPTY: Self = Self { revision: 1, checksum: 0 };
 
     /// Determines the origin of a member that starts. The first start after a restore reads all
-    /// records, and stores the result for later starts. `began_empty` is
-    /// [`Loaded::began_empty`](crate::boot::Loaded::began_empty).
+    /// records, and stores the result for later starts.
     ///
     /// # Errors
     /// If the database is corrupted, or the disk fails.
     pub fn establish<D: Disk>(
         files: &DataDir<D>,
         boot: &Boot,
-        began_empty: bool,
+        beginning: Beginning,
         applier: &Applier,
     ) -> Result<Option<Self>, Error> {
-        let stored = Self::load(files)?;
+        let file = files.read(StateFile::Origin)?;
+        let stored = file.as_deref().and_then(Self::decode);
         let (snapshot, applied) = match boot {
             Boot::Restart { before_first, applied, .. } => (*before_first, *applied),
             Boot::New(_) | Boot::Join => (EntryId::default(), 0),
         };
-        if began_empty || snapshot.index == 0 {
+        let began_empty = beginning == Beginning::Empty;
+        let is_forgotten = file.as_ref().is_some_and(Vec::is_empty);
+        if snapshot.index == 0 || (began_empty && !is_forgotten) {
             // A stored origin belongs to files that the member no longer has.
-            if stored.is_some() {
+            if file.is_some() {
                 files.disk.remove(&files.state_path(StateFile::Origin))?;
                 files.disk.sync_dir_if_possible(&files.member_dir())?;
             }
             return Ok(began_empty.then_some(Self::EMPTY));
         }
         if snapshot.term != founding::TERM || applied > snapshot.index {
+            if beginning == Beginning::Replaced {
+                Self::forget(files)?;
+                return Ok(None);
+            }
             return Ok(stored);
         }
         let origin = Self::of(applier)?;
@@ -86,6 +139,24 @@ impl Origin {
             files.replace(StateFile::Origin, &origin.encode())?;
         }
         Ok(Some(origin))
+    }
+
+    /// Call this before Raft gets a snapshot from a leader with this handshake. Returns whether the
+    /// member's origin stays valid, which it does if the leader has told the same one.
+    ///
+    /// # Errors
+    /// If the disk fails. The snapshot must be rejected then.
+    pub fn survives_snapshot<D: Disk>(files: &DataDir<D>, introduction: &[u8]) -> io::Result<bool> {
+        // A leader with another origin is not admitted at all.
+        if Self::decode(handshake::split(introduction).1).is_some() {
+            return Ok(true);
+        }
+        Self::forget(files).map(|()| false)
+    }
+
+    /// Leaves an empty file, because the first entries in the WAL would still suggest an origin.
+    fn forget<D: Disk>(files: &DataDir<D>) -> io::Result<()> {
+        files.replace(StateFile::Origin, &[])
     }
 
     /// Reads all records.

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::internal::InternalRequestRef;
-use backend::{LastRequest, Reader};
+use backend::{Bucket, LastRequest, Reader};
+use bolt::ReadTx;
 use cluster::{LoggedMembers, RestoreError};
 use platform::Disk;
 use raft::{ConfChange, Entry, EntryId, EntryType};
@@ -66,6 +67,17 @@ pub(crate) enum StaleDatabase {
     Unproven,
 }
 
+/// How it can have come about that the WAL lacks the last entry that the database has applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnloggedEntry {
+    /// etcd has applied it, and was killed before it had written it.
+    Outrun,
+    /// The same, but the database does not tell the term of the entry.
+    OutrunInUnknownTerm,
+    /// The database has some of the entries of a bootstrap, and the WAL has no hard state.
+    Bootstrap,
+}
+
 /// A database, with what it says about its origin.
 pub(crate) struct Database {
     reader: Reader,
@@ -96,6 +108,53 @@ impl Database {
             has_exact_term: applied.term > 0 && cluster::load_storage_version(&reader)?.is_some(),
             reader,
         })
+    }
+
+    pub(crate) fn has_exact_term(&self) -> bool {
+        self.has_exact_term
+    }
+
+    /// Explains why the WAL lacks the last applied entry, or has another one in its place. `None`
+    /// if it has the entry, or if no crash explains that. `replay` begins at `snapshot`.
+    pub(crate) fn explain_unlogged_entry<D: Disk>(
+        &self,
+        files: &DataDir<D>,
+        snapshot: &SnapshotRecord,
+        replay: &Replay,
+    ) -> Option<UnloggedEntry> {
+        let last_up_to = |index| {
+            entries_up_to(&replay.entries, index).last().map_or(entry_id_of(snapshot), Entry::id)
+        };
+        let committed = last_up_to(replay.hard_state.commit);
+        let logged = last_up_to(self.applied.index);
+        let is_beyond_wal = logged.index < self.applied.index;
+        let is_overwritten = self.has_exact_term && logged.term != self.applied.term;
+        // This server applies only what its WAL has on disk.
+        if !(is_beyond_wal || is_overwritten)
+            || self.applied.index <= committed.index
+            || !is_written_by_etcd(&self.reader.snapshot())
+        {
+            return None;
+        }
+        if self.applied.term == founding::TERM {
+            if !is_beyond_wal || !has_only_bootstrapped(&self.reader, self.applied.term) {
+                return None;
+            }
+            if snapshot.index == 0 && replay.hard_state.is_empty() {
+                return Some(UnloggedEntry::Bootstrap);
+            }
+        }
+        // Since etcd 3.6, the only member of a cluster commits an entry after its own fsync.
+        let wal_members = &members_of(snapshot) | &members_changed_by(&replay.entries);
+        let is_alone = (&wal_members | &self.members) == BTreeSet::from([replay.metadata.node_id]);
+        if (is_alone && self.has_exact_term) || has_unrecorded_snapshot(files, logged, self.applied)
+        {
+            return None;
+        }
+        if self.applied.term >= committed.term.max(founding::TERM) {
+            return Some(UnloggedEntry::Outrun);
+        }
+        (!self.has_exact_term).then_some(UnloggedEntry::OutrunInUnknownTerm)
     }
 
     /// Checks a database that has reached the last of `snapshot_records`, which are the WAL's valid
@@ -177,7 +236,7 @@ impl Database {
             || has_last_write(&self.reader, later_entries)
     }
 
-    fn has_other_members(&self, snapshot: &SnapshotRecord, replay: &Replay) -> bool {
+    pub(crate) fn has_other_members(&self, snapshot: &SnapshotRecord, replay: &Replay) -> bool {
         let in_snapshot = members_of(snapshot);
         let changed_members = members_changed_by(&replay.entries);
         let has_all_additions = snapshot.index == 0 && !initial_members(&replay.entries).is_empty();
@@ -206,7 +265,9 @@ impl Database {
         // only with a later change.
         let is_change =
             |entry: &Entry| entry.entry_type != EntryType::Normal && entry.term > founding::TERM;
-        let is_within_log = snapshot.index + applied_entries.len() as u64 == self.applied.index;
+        let last = applied_entries.last().map_or(entry_id_of(snapshot), Entry::id);
+        let is_within_log = last.index == self.applied.index
+            && (last.term == self.applied.term || last.index <= replay.hard_state.commit);
         if !is_within_log || applied_entries.iter().any(is_change) {
             return false;
         }
@@ -304,6 +365,33 @@ impl Database {
             StaleDatabase::Unproven
         })
     }
+}
+
+/// Whether the last commit may be one of etcd, which removes the checksums and the last request.
+pub(crate) fn is_written_by_etcd(file: &ReadTx) -> bool {
+    !file.has_checksums() && LastRequest::of_file(file).is_none()
+}
+
+/// Whether a database, whose last entry has this term, has applied only entries of a bootstrap. A
+/// restored one has the same term.
+pub(crate) fn has_only_bootstrapped(reader: &Reader, term: u64) -> bool {
+    let file = reader.snapshot();
+    let is_empty = |bucket: Bucket| match file.cursor(bucket.name()) {
+        Ok(Some(mut records)) => matches!(records.first(), Ok(None)),
+        other => other.is_ok(),
+    };
+    let data = [Bucket::Key, Bucket::Lease, Bucket::AuthUsers, Bucket::AuthRoles];
+    term == founding::TERM && data.into_iter().all(is_empty)
+}
+
+/// Whether the member has taken a snapshot between two entries. It had written the entries before
+/// that, so a WAL that ends at the first is an old copy. A leader's snapshot proves nothing, since
+/// its database is installed only after its record is written.
+fn has_unrecorded_snapshot<D: Disk>(files: &DataDir<D>, after: EntryId, before: EntryId) -> bool {
+    let snapshotter = files.snapshotter();
+    snapshotter.newest_id().is_some_and(|EntryId { index, .. }| {
+        after.index < index && index < before.index && snapshotter.db_path(index).is_err()
+    })
 }
 
 /// Whether the entry with the request's index and term is that request. Within one cluster, Raft

@@ -51,6 +51,10 @@ pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};
 /// etcd. It does not request leadership then.
 pub const UNAPPLIED_MAX: u64 = 5000;
 
+/// The highest term that is taken from a peer. No cluster reaches it, and it leaves room below the
+/// term at which a restart takes the WAL for corrupted.
+const PEER_TERM_MAX: u64 = wal::TERM_MAX / 2;
+
 /// One member of a cluster.
 #[derive(Debug)]
 pub struct Replica {
@@ -230,6 +234,7 @@ impl Replica {
             Event::LogRead { follower, index, excerpt } => {
                 self.handle_log_read(follower, index, *excerpt);
             }
+            Event::Peer(message) if message.term > PEER_TERM_MAX => {}
             Event::Peer(mut message) => {
                 if !self.exited_peers.is_empty()
                     && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
@@ -471,6 +476,8 @@ impl Replica {
             }
             match self.node.apply_conf_change(change) {
                 Ok(_) | Err(raft::ConfChangeError::Superseded) => {}
+                // Apply never removes the last voter, so the log has not added the first one yet.
+                Err(raft::ConfChangeError::RemovedAllVoters) => {}
                 Err(err) => panic!("a committed configuration change is impossible: {err}"),
             }
         }

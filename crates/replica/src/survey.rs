@@ -23,7 +23,7 @@ pub use self::lock::{Access, Locked};
 pub use self::newer::NewerVersion;
 pub use self::refusal::{Cause, Refusal};
 pub use self::verdict::Accepted;
-pub(crate) use self::verdict::{CatchUp, Continuation};
+pub(crate) use self::verdict::{CatchUp, Continuation, check_header};
 pub use self::wal_contents::WalContents;
 use crate::data_dir::DataDir;
 pub use crate::pairing::{Mismatch, SEARCHED_ENTRIES, has_last_write};

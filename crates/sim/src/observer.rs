@@ -113,6 +113,8 @@ pub struct Observer {
     pub space_events: BTreeMap<&'static str, u64>,
     /// How many snapshots were installed.
     pub snapshot_installs: u64,
+    /// How many snapshots were sent with a database that is ahead of their index.
+    pub stale_snapshot_labels: u64,
     /// How often a leader whose disk had stalled transferred leadership.
     pub stalled_leader_transfers: u64,
     /// How often a slow leader did.

@@ -9,6 +9,7 @@ mod disk_stages;
 mod index_cache;
 mod invariants;
 mod keep_alives;
+mod like_etcd;
 mod space;
 
 use std::any::Any;
@@ -175,6 +176,7 @@ pub struct Process {
     pub origin: Option<replica::origin::Origin>,
     log: DiskWriter<GuardedDisk, MemDisk>,
     wal_dir: PathBuf,
+    stale_labels: like_etcd::StaleLabels,
     pub(crate) disk: MemDisk,
     committer: Committer<GuardedDisk>,
     disk_guard: DiskGuard,
@@ -255,6 +257,7 @@ impl Process {
 
     /// Has the apply stage send a snapshot.
     pub fn send_snapshot(&mut self, message: Message) {
+        self.stale_labels.remember(&message);
         self.inputs.push_back(Input::SendSnapshot(message));
     }
 

@@ -205,6 +205,7 @@ pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
         ("blocked message", world.net.blocked),
         ("message too large", world.net.too_large),
         ("installed snapshot", world.observer.snapshot_installs),
+        ("database ahead of its snapshot", world.observer.stale_snapshot_labels),
         ("stalled leader", world.observer.stalled_leader_transfers),
         ("slow leader", world.observer.slow_leader_transfers),
         ("priority leadership transfer", world.observer.priority_transfers),

@@ -1,6 +1,7 @@
 //! The events that the transport reports to its owner, and the requests that it passes on.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use crate::Donor;
 #[derive(Debug)]
 pub enum Event {
     /// A message from another member to this one. It is not of a local type, and its sender was not
-    /// removed.
+    /// removed. If it is a snapshot, its database is saved.
     Message(Message),
     /// A message to this member may have been lost, and the next ones may be lost too.
     Unreachable(u64),
@@ -78,6 +79,21 @@ pub trait Owner: Send + Sync + 'static {
     /// Takes the handshake metadata ([`Owner::introduction`]) of a member whose snapshot begins to
     /// arrive. It is empty if the member has none.
     fn expect_snapshot(&self, _handshake_metadata: &[u8]) {}
+
+    /// Checks the complete `database` of a snapshot, whose sender has this handshake metadata.
+    /// Returns the message for Raft, under whose index the database is saved. Unlike the other
+    /// methods, this one may block.
+    ///
+    /// # Errors
+    /// Why the snapshot is rejected. Its database is then removed.
+    fn check_snapshot(
+        &self,
+        message: Message,
+        _database: &Path,
+        _handshake_metadata: &[u8],
+    ) -> Result<Message, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(message)
+    }
 
     /// Called when there was not enough disk space for an incoming snapshot. The leader sends it
     /// again.

@@ -110,14 +110,15 @@ pub(crate) async fn snapshot(
     headers: &HeaderMap,
     body: Incoming,
 ) -> HttpResponse {
-    match check(shared, headers) {
-        Ok(handshake_metadata) => shared.owner.expect_snapshot(&handshake_metadata),
+    let handshake_metadata = match check(shared, headers) {
+        Ok(handshake_metadata) => handshake_metadata,
         Err(response) => {
             count_unknown_snapshot(shared);
             return *response;
         }
-    }
-    match receive::receive(shared, headers, body).await {
+    };
+    shared.owner.expect_snapshot(&handshake_metadata);
+    match receive::receive(shared, headers, handshake_metadata, body).await {
         Ok(()) => no_content(),
         Err(err) => error(err.status(), &err.to_string()),
     }

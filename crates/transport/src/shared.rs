@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use raft::Message;
+use raft::{Message, MessageType};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -76,6 +76,8 @@ pub(crate) enum Rejected {
     Removed,
     #[error("cannot process message to mismatch member")]
     Mismatch,
+    #[error("cannot process snapshot without its database")]
+    NoDatabase,
 }
 
 /// What became of a message that arrived.
@@ -87,8 +89,17 @@ pub(crate) enum MessageOutcome {
 }
 
 impl Shared {
-    /// Passes a message to Raft, unless its sender was removed or it is for another member.
+    /// Like [`Shared::deliver_any`], for a message that came without a database.
     pub(crate) fn deliver(&self, message: Message) -> MessageOutcome {
+        // DIFF(etcd): etcd records such a snapshot, and then panics at each start.
+        if message.msg_type == MessageType::Snap {
+            return MessageOutcome::Rejected(Rejected::NoDatabase);
+        }
+        self.deliver_any(message)
+    }
+
+    /// Passes a message to Raft, unless its sender was removed or it is for another member.
+    pub(crate) fn deliver_any(&self, message: Message) -> MessageOutcome {
         if self.is_removed(message.from) {
             warn!(
                 "local-member-id" = hex(self.config.id),

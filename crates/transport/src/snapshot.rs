@@ -9,6 +9,7 @@ mod save;
 pub(crate) mod send;
 pub(crate) mod thread;
 
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus::IntGauge;
@@ -34,7 +35,9 @@ pub(crate) trait Store: Send + Sync {
 /// A database that is being received.
 pub(crate) trait PartialFile: Send {
     fn write(&mut self, chunk: &[u8]) -> Result<(), wal::Error>;
-    fn finish(self: Box<Self>) -> Result<u64, wal::Error>;
+    fn path(&self) -> &Path;
+    /// Saves the file as the database of the snapshot at `index`, and returns its size.
+    fn finish(self: Box<Self>, index: u64) -> Result<u64, wal::Error>;
     fn abort(self: Box<Self>);
 }
 
@@ -64,7 +67,12 @@ impl<D: platform::Disk> PartialFile for DbFile<D> {
         Self::write(self, chunk)
     }
 
-    fn finish(self: Box<Self>) -> Result<u64, wal::Error> {
+    fn path(&self) -> &Path {
+        Self::path(self)
+    }
+
+    fn finish(mut self: Box<Self>, index: u64) -> Result<u64, wal::Error> {
+        self.set_index(index);
         let (path, bytes) = Self::finish(*self)?;
         info!(path = %path.display(), bytes, size = gotext::size(bytes), "saved database snapshot to disk");
         Ok(bytes)

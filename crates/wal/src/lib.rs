@@ -22,10 +22,10 @@
 //!           records so far, carried from segment to segment by the crc record
 //! ```
 //!
-//! A crash can leave the last write incomplete: some of its sectors are zero or lie beyond the end
-//! of the file. Opening the WAL truncates such a torn tail, after copying the segment to
-//! `<name>.broken`. Corruption anywhere else is an error, because the member may have lost entries
-//! that it acknowledged.
+//! A crash can leave the last write incomplete: it ends early, or some of its sectors are zero.
+//! Opening the WAL truncates such a torn tail, after copying the segment to `<name>.broken`.
+//! Corruption anywhere else is an error, because the member may have lost entries that it
+//! acknowledged.
 //!
 //! So a restart finds a prefix of the records, and Raft must be safe with each prefix. Entries come
 //! before their hard state, which keeps the commit index within the log. The few entries that rely
@@ -57,6 +57,8 @@ pub use purge::{purge, purge_oldest};
 #[doc(hidden)]
 pub use reading::Reading;
 pub use record::{Metadata, SnapshotRecord};
+#[doc(hidden)]
+pub use replay::TERM_MAX;
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
 pub use survey::Survey;
 pub use writer::{Options, PREPARED_NAMES, SEGMENT_BYTES, Wal};

@@ -19,7 +19,7 @@ const HARD_STATE: &str = "raftpb.HardState";
 const HARD_STATE_FIELDS: u64 = 3;
 /// The highest plausible term: an election every millisecond would take more than thirty years to
 /// reach it. Member IDs, which are hashes, are larger.
-const TERM_MAX: u64 = 1 << 40;
+pub const TERM_MAX: u64 = 1 << 40;
 
 /// The contents of a WAL after a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -262,6 +262,18 @@ impl<D: Disk> DbFile<D> {
         Ok(())
     }
 
+    /// Where the file is until it is finished.
+    #[doc(hidden)]
+    pub fn path(&self) -> &Path {
+        &self.temp_path
+    }
+
+    /// Changes the index under which the file will be saved.
+    #[doc(hidden)]
+    pub fn set_index(&mut self, index: u64) {
+        self.index = index;
+    }
+
     /// Makes the database durable under its name, unless one is there already. Returns its path and
     /// how many bytes were received.
     ///

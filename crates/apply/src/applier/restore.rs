@@ -165,7 +165,8 @@ impl Applier {
     /// for it.
     ///
     /// # Panics
-    /// If the database does not match the snapshot.
+    /// If the database is corrupted, or does not match the snapshot. Its receiver has checked both,
+    /// so the disk has failed then.
     pub(super) fn handle_installed(
         &mut self,
         mut backend: Backend,
@@ -235,6 +236,20 @@ impl Applier {
         self.cluster = cluster;
         Ok(())
     }
+}
+
+/// Checks that the state can be restored from a database. It reads all records.
+///
+/// # Errors
+/// If the database is corrupted or its disk failed.
+pub fn check_database(file: bolt::ReadTx) -> Result<(), RestoreError> {
+    let mut backend =
+        Backend::of_file(file, backend::Options::default()).map_err(mvcc::Error::from)?;
+    Cluster::restore(&backend)?;
+    Lessor::restore(&backend, Options::default().lease_ttl_min)?;
+    Alarms::restore(&backend)?;
+    auth::Store::restore(&mut backend)?;
+    Ok(Store::check(backend.reader())?)
 }
 
 /// Restores the keys, and attaches them to their leases.

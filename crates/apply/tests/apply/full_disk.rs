@@ -64,8 +64,19 @@ fn a_view_does_not_fail_while_commits_succeed_beside_a_blocked_wal() {
 #[test]
 fn a_follower_gets_the_file_as_it_is() {
     let mut member = with_unwritten_put();
-    assert!(member.handle(Input::SendSnapshot(raft::Message::default())).snapshots.is_empty());
+    let message = raft::Message { term: member.applier.applied().term, ..Default::default() };
+    assert!(member.handle(Input::SendSnapshot(message)).snapshots.is_empty());
     check_full_disk(&mut member);
     let (message, _) = check_full_disk(&mut member).snapshots.pop().expect("a snapshot");
     assert_eq!(message.snapshot.expect("its metadata").metadata.index, member.index - 1);
+}
+
+#[test]
+fn a_snapshot_that_has_waited_beyond_its_term_is_not_sent() {
+    let mut member = with_unwritten_put();
+    let message = raft::Message { term: member.applier.applied().term - 1, ..Default::default() };
+    member.handle(Input::SendSnapshot(message));
+    for _ in 0..3 {
+        assert!(check_full_disk(&mut member).snapshots.is_empty());
+    }
 }

@@ -129,7 +129,7 @@ fn a_snapshot_for_a_learner_waits_a_while_for_an_urgent_defragmentation() {
     let mut out = member.handle(Input::Disk(disk));
     member.applier.tick(member.now, &mut out);
     for to in [2, 3] {
-        let message = raft::Message { to, ..Default::default() };
+        let message = raft::Message { to, term: u64::MAX, ..Default::default() };
         member.applier.handle(Input::SendSnapshot(message), member.now, &mut out);
     }
     for (seconds, receiver) in [(1, 3), (60, 2)] {

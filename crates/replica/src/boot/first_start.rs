@@ -8,6 +8,7 @@ use wal::Metadata;
 
 use super::{Error, Loaded, Opened, Start, other_peers};
 use crate::Boot;
+use crate::origin::Beginning;
 
 /// How a member without a WAL starts.
 #[derive(Debug)]
@@ -67,7 +68,11 @@ impl<D: Disk> Opened<D> {
         Ok(Loaded {
             member_id: ids.node_id,
             cluster,
-            began_empty: matches!(boot, Boot::New(_)),
+            beginning: if matches!(boot, Boot::New(_)) {
+                Beginning::Empty
+            } else {
+                Beginning::Unknown
+            },
             backend: self.backend,
             storage: self.storage,
             boot,

@@ -1,23 +1,20 @@
 //! Opens the database of an accepted data directory, and brings it up to the newest snapshot.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use apply::Applier;
 use backend::{Backend, Committer};
-use bolt::ReadTx;
-use cluster::Cluster;
 use platform::Disk;
 use wal::Metadata;
 
 use super::error::Error;
+use super::outrun::take_as_snapshot;
 use super::prepare::Prepared;
 use super::replay::replay;
 use super::start::Options;
 use super::state::State;
 use super::storage::{Log, Storage};
 use crate::data_dir::DataDir;
-use crate::pairing::began_empty;
+use crate::origin::Beginning;
 use crate::survey::{Accepted, CatchUp, Continuation, Locked, Refusal, WalContents};
 
 /// A data directory whose database is open, and has reached the newest snapshot.
@@ -29,7 +26,7 @@ pub struct Opened<D: Disk> {
     pub storage: Storage<D>,
     /// The IDs in the WAL, if there is one.
     pub logged_ids: Option<Metadata>,
-    pub(super) began_empty: bool,
+    pub(super) beginning: Beginning,
     pub(super) max_learners: usize,
 }
 
@@ -60,19 +57,20 @@ impl<D: Disk> Prepared<D> {
                 orphans: Vec::new(),
             },
             logged_ids: None,
-            began_empty: false,
+            beginning: Beginning::Unknown,
             max_learners: options.max_learners,
         };
-        let Some(Continuation { wal, database, catch_up }) = continuation else {
+        let Some(Continuation { wal, database, catch_up, has_outrun_wal }) = continuation else {
             return Ok((opened, None));
         };
-        let WalContents { snapshot, snapshots, mut reading } = wal;
-        let contents = reading.take_replay();
+        let WalContents { mut snapshot, snapshots, mut reading } = wal;
+        let mut contents = reading.take_replay();
         opened.logged_ids = Some(contents.metadata);
-        opened.began_empty = began_empty(&opened.storage.dir, &snapshots);
+        opened.beginning = Beginning::of(&opened.storage.dir, &snapshots, database.as_ref());
         opened.storage.log = Log::Read { reading, lock };
-        if let Some(file) = database.filter(|_| !matches!(catch_up, CatchUp::NotNeeded)) {
-            check_records(file)?;
+        let changes_files = has_outrun_wal || !matches!(catch_up, CatchUp::NotNeeded);
+        if let Some(file) = database.filter(|_| changes_files) {
+            apply::check_database(file)?;
             opened.storage.remove_orphans()?;
             // The database must not get ahead of what the WAL has on disk.
             opened.storage = opened.storage.open_log()?;
@@ -88,7 +86,11 @@ impl<D: Disk> Prepared<D> {
         if let Some(path) = newer {
             *backend = committer.install(&path, options.backend.clone())?;
         }
-        let state = State::restore(backend, dir, &snapshot, contents)?;
+        if has_outrun_wal {
+            let persist = take_as_snapshot(backend, dir, &mut snapshot, &mut contents)?;
+            opened.storage = opened.storage.persist(&persist)?;
+        }
+        let state = State::restore(&mut opened.backend, &opened.storage.dir, &snapshot, contents)?;
         Ok((opened, state))
     }
 }
@@ -113,13 +115,4 @@ fn open_database<D: Disk>(
         return Err(bolt::Error::Locked(path).into());
     }
     Ok((backend, committer))
-}
-
-/// Loads the state of a database in memory, so that corruption is found before a file changes.
-fn check_records(file: ReadTx) -> Result<(), Refusal> {
-    let backend = Backend::of_file(file, backend::Options::default())?;
-    let cluster = Cluster::restore(&backend)?;
-    let conf_state = cluster.conf_state();
-    Applier::restore(backend, apply::Options::default(), cluster, conf_state, 0, Duration::ZERO)?;
-    Ok(())
 }

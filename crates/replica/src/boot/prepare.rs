@@ -78,8 +78,9 @@ pub fn judge<D: Disk>(locked: &Locked<D>, start: &Start) -> Result<Accepted, Err
         }
         other => Error::Refused(other),
     })?;
-    // The members after a replay are known only later, when the start is checked again.
-    if let Some(Continuation { wal, database: Some(file), catch_up }) = &accepted.continuation
+    // If the files must catch up with each other first, the start is checked only after that.
+    if let Some(Continuation { wal, database: Some(file), catch_up, has_outrun_wal: false }) =
+        &accepted.continuation
         && !matches!(catch_up, CatchUp::Replay(_))
     {
         let dir = &locked.dir;

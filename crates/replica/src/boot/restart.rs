@@ -53,7 +53,7 @@ impl<D: Disk> Opened<D> {
         Ok(Loaded {
             member_id,
             cluster,
-            began_empty: self.began_empty,
+            beginning: self.beginning,
             backend: self.backend,
             storage: self.storage,
             boot,

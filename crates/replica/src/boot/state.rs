@@ -9,6 +9,7 @@ use raft::{ConfChange, Entry, EntryId, EntryType, HardState};
 use wal::{Replay, SnapshotRecord, snap};
 
 use crate::data_dir::DataDir;
+use crate::pairing::has_only_bootstrapped;
 use crate::survey::Refusal;
 
 /// The state of a member that has been started before.
@@ -41,8 +42,17 @@ impl State {
     ) -> Result<Option<Self>, Refusal> {
         let Replay { metadata, hard_state, entries, .. } = replay;
         let applied = backend.consistent_index().index;
-        if applied == 0 && snapshot_record.index == 0 && hard_state.is_empty() {
-            return Ok(None);
+        if snapshot_record.index == 0 && hard_state.is_empty() {
+            if applied == 0 {
+                return Ok(None);
+            }
+            // etcd applies the entries of a bootstrap before they are in its WAL. With only some of
+            // the initial members, this one could elect itself, so the bootstrap is redone.
+            if has_only_bootstrapped(&backend.reader(), backend.consistent_index().term) {
+                Cluster::default().replace_members(backend)?;
+                backend.set_consistent_index(0, 0);
+                return Ok(None);
+            }
         }
         let mut cluster = Cluster::restore(backend)?;
         cluster.set_ids(metadata.node_id, metadata.cluster_id);
@@ -63,7 +73,7 @@ impl State {
 /// The members at the last applied entry, according to the snapshot and the WAL. `None` if it is
 /// unknown who was a member when the snapshot was taken: releases before 3.5 store this only in the
 /// `.snap` file.
-fn members_from_wal<D: Disk>(
+pub(super) fn members_from_wal<D: Disk>(
     dir: &DataDir<D>,
     snapshot_record: &SnapshotRecord,
     entries: &[Entry],

@@ -5,9 +5,9 @@ use known_bugs::known_bug;
 use platform::Disk;
 use wal::{Metadata, Reading, Wal};
 
-use crate::LogWriter;
 use crate::data_dir::{DataDir, StateFile};
 use crate::survey::Refusal;
+use crate::{LogWriter, Persist};
 
 /// The locked files of a member that does not run yet.
 #[derive(Debug)]
@@ -80,6 +80,15 @@ impl<D: Disk> Storage<D> {
             let (wal, replay) = Wal::open_after(disk.clone(), wal_dir, reading, self.log_options)?;
             self.log = Log::Open { wal, is_repaired: replay.is_repaired };
         }
+        Ok(self)
+    }
+
+    /// Writes to the WAL, which must be open.
+    pub(super) fn persist(mut self, persist: &Persist) -> Result<Self, wal::Error> {
+        let Log::Open { wal, is_repaired } = self.log else { unreachable!("the WAL is open") };
+        let mut writer = LogWriter { log: wal, snapshotter: self.dir.snapshotter() };
+        persist.steps().try_for_each(|step| writer.perform(step))?;
+        self.log = Log::Open { wal: writer.log, is_repaired };
         Ok(self)
     }
 

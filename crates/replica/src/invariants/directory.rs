@@ -38,7 +38,7 @@ pub fn check_directory<D: Disk>(dir: &DataDir<D>, accepted: &Accepted) -> Vec<Fi
 /// Fails with a finding after which nothing more can be checked.
 fn check<D: Disk>(
     dir: &DataDir<D>,
-    Continuation { wal, database, catch_up }: &Continuation,
+    Continuation { wal, database, catch_up, has_outrun_wal }: &Continuation,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Finding> {
     // etcd reads all segments.
@@ -55,7 +55,7 @@ fn check<D: Disk>(
     }
     let replay = wal.replay();
     let applied = ConsistentIndex::of_file(file)?.term;
-    if applied > replay.hard_state.term {
+    if applied > replay.hard_state.term && !has_outrun_wal {
         findings.push(Finding::TermBeyondLog { applied, logged: replay.hard_state.term });
     }
 

@@ -291,6 +291,8 @@ fn restore(
     if applied < before_first.index {
         return Err(BootError::BackendBehindLog { applied, first: before_first.index });
     }
+    // Raft has no configuration of only learners.
+    let conf_state = if conf_state.voters.is_empty() { ConfState::default() } else { conf_state };
     let metadata =
         raft::SnapshotMetadata { conf_state, index: before_first.index, term: before_first.term };
     storage.replace(Snapshot { metadata, ..Snapshot::default() })?;

@@ -57,6 +57,16 @@ pub enum Refusal {
         /// The last index of the WAL.
         last: u64,
     },
+    /// etcd 3.4 has applied entries that it had not written yet, and has not stored their term.
+    #[error(
+        "this directory needs etcd once more: etcd has applied entry {applied}, but was killed when its log ended at entry {last}, and the database does not have the term of that entry"
+    )]
+    NeedsEtcd {
+        /// The consistent index.
+        applied: u64,
+        /// The last index of the WAL.
+        last: u64,
+    },
     /// The hard state has committed more than the WAL has.
     #[error("the log ends at entry {last}, but has committed entry {commit}")]
     CommitBeyondWal {

@@ -16,7 +16,7 @@ use super::refusal::Refusal;
 use super::wal_contents::WalContents;
 use super::{Survey, applied_index};
 use crate::data_dir::DataDir;
-use crate::pairing::{Database, Mismatch, StaleDatabase};
+use crate::pairing::{Database, Mismatch, StaleDatabase, UnloggedEntry};
 
 /// The size of a database without a commit, on a system with the largest pages.
 const UNUSED_BYTES_MAX: u64 = 4 << 16;
@@ -39,6 +39,8 @@ pub(crate) struct Continuation {
     /// all entries.
     pub(crate) database: Option<ReadTx>,
     pub(crate) catch_up: CatchUp,
+    /// Whether the database has applied entries that etcd had not written to the WAL yet.
+    pub(crate) has_outrun_wal: bool,
 }
 
 /// How the database reaches the newest snapshot.
@@ -61,6 +63,13 @@ impl Accepted {
     #[must_use]
     pub fn unused_database(&self) -> Option<&bolt::Error> {
         self.unused_database.as_ref()
+    }
+
+    /// Whether the database has applied entries that etcd had not written to the WAL yet, so that
+    /// startup records it as a snapshot.
+    #[must_use]
+    pub fn has_outrun_wal(&self) -> bool {
+        self.continuation.as_ref().is_some_and(|continuation| continuation.has_outrun_wal)
     }
 
     /// How many entries must be replayed because the database is older than the newest snapshot.
@@ -115,7 +124,7 @@ fn is_tiny<D: Disk>(dir: &DataDir<D>) -> bool {
 }
 
 /// Checks the versions of a database, and returns its consistent index.
-fn check_header(file: &ReadTx) -> Result<u64, Refusal> {
+pub(crate) fn check_header(file: &ReadTx) -> Result<u64, Refusal> {
     let reader = Reader::of_file(file.clone());
     if let Some(newer) = NewerVersion::of_database(&reader) {
         return Err(Refusal::Newer(newer));
@@ -145,9 +154,10 @@ fn continuation<D: Disk>(
         let entries = entries_to_replay(dir, &wal, &file)?;
         (Some(file), CatchUp::Replay(entries))
     };
-    if let (Some(file), CatchUp::NotNeeded | CatchUp::Install(_)) = (&database, &catch_up) {
-        check_current(dir, &wal, file)?;
-    }
+    let has_outrun_wal = match (&database, &catch_up) {
+        (Some(file), CatchUp::NotNeeded | CatchUp::Install(_)) => check_current(dir, &wal, file)?,
+        _ => false,
+    };
     let commit = wal.replay().hard_state.commit;
     let last = wal.last().index;
     if commit > last {
@@ -156,7 +166,7 @@ fn continuation<D: Disk>(
     if wal.replay().metadata.node_id == raft::NONE {
         return Err(Refusal::NoMemberId);
     }
-    Ok(Continuation { wal, database, catch_up })
+    Ok(Continuation { wal, database, catch_up, has_outrun_wal })
 }
 
 /// The database that came with the snapshot at this index, if it is there and has reached it.
@@ -168,20 +178,27 @@ fn received_database<D: Disk>(dir: &DataDir<D>, snapshot: u64) -> Result<Option<
     Ok((check_header(&file)? >= snapshot).then_some(file))
 }
 
-/// Checks a database that has reached the newest snapshot.
+/// Checks a database that has reached the newest snapshot, and returns whether it has outrun the
+/// WAL.
 fn check_current<D: Disk>(
     dir: &DataDir<D>,
     wal: &WalContents,
     file: &ReadTx,
-) -> Result<(), Refusal> {
+) -> Result<bool, Refusal> {
     let database = describe(dir, wal, file)?;
-    if let Some(mismatch) = database.mismatch(&dir.disk, &dir.wal_dir, &wal.snapshots, wal.replay())
-    {
-        return Err(Refusal::Foreign(mismatch));
-    }
+    let unlogged = database.explain_unlogged_entry(dir, &wal.snapshot, wal.replay());
+    let mismatch = database.mismatch(&dir.disk, &dir.wal_dir, &wal.snapshots, wal.replay());
     let applied = applied_index(file);
     let last = wal.last().index;
-    if applied > last { Err(Refusal::Ahead { applied, last }) } else { Ok(()) }
+    match (mismatch, unlogged) {
+        (None | Some(Mismatch::Term { .. }), Some(UnloggedEntry::Outrun)) => Ok(true),
+        (Some(mismatch), _) => Err(Refusal::Foreign(mismatch)),
+        (None, Some(UnloggedEntry::OutrunInUnknownTerm)) => {
+            Err(Refusal::NeedsEtcd { applied, last })
+        }
+        (None, None) if applied > last => Err(Refusal::Ahead { applied, last }),
+        (None, None | Some(UnloggedEntry::Bootstrap)) => Ok(false),
+    }
 }
 
 /// The entries that lead from an older database to the newest snapshot.

@@ -1,150 +1,19 @@
 //! Starts on a WAL beside a database from another moment, or from another cluster.
 
 use std::io::ErrorKind;
-use std::time::Duration;
 
 use api::etcdserverpb as pb;
-use apply::{Applier, Input, Output};
-use backend::{Backend, Bucket};
-use cluster::{Cluster, Member, Version};
+use backend::Bucket;
 use platform::{Disk, Fault, File, MemDisk, Open, Survival};
-use prost::Message as _;
-use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
-use replica::boot::{self, Error, Start};
+use raft::{ConfChangeType, EntryType};
+use replica::boot::{Error, Start};
 use replica::data_dir::StateFile;
 use replica::invariants::Finding;
 use replica::origin::Origin;
 use replica::survey::{Mismatch, Refusal};
-use wal::{SnapshotRecord, Wal};
 
-use crate::startup::{contents, database, files, open, options, restart, restore_applier, verify};
-
-/// The committed entries of a cluster.
-#[derive(Clone)]
-struct History {
-    entries: Vec<Entry>,
-    term: u64,
-    /// The ID of the next requests.
-    request_id: u64,
-}
-
-impl History {
-    fn bootstrapped(ids: &[u64]) -> Self {
-        let empty = Self { entries: Vec::new(), term: 1, request_id: 1 };
-        ids.iter()
-            .fold(empty, |history, id| history.change(ConfChangeType::AddNode, *id))
-            .in_term(2)
-    }
-
-    /// Another cluster that was bootstrapped with the same flags.
-    fn twin(ids: &[u64]) -> Self {
-        Self { request_id: 2, ..Self::bootstrapped(ids) }
-    }
-
-    fn in_term(self, term: u64) -> Self {
-        Self { term, ..self }
-    }
-
-    fn push(mut self, entry_type: EntryType, data: Vec<u8>) -> Self {
-        let index = self.entries.len() as u64 + 1;
-        self.entries.push(Entry { term: self.term, index, entry_type, data: data.into() });
-        self
-    }
-
-    fn change(self, change_type: ConfChangeType, id: u64) -> Self {
-        let member = Member { id, peer_urls: vec![format!("http://m{id}:1")], ..Member::default() };
-        let change =
-            ConfChange { change_type, node_id: id, context: member.to_json().into(), id: 0 };
-        self.push(EntryType::ConfChange, change.encode_to_vec())
-    }
-
-    fn request(self, request: pb::InternalRaftRequest) -> Self {
-        let request = pb::InternalRaftRequest { id: self.request_id, ..request };
-        self.push(EntryType::Normal, request.encode_to_vec())
-    }
-
-    /// Each character of `keys` is a key.
-    fn puts(self, keys: &str, value: &'static str) -> Self {
-        keys.bytes().fold(self, |history, key| history.put(put(key, value)))
-    }
-
-    fn put(self, put: pb::PutRequest) -> Self {
-        self.request(pb::InternalRaftRequest { put: Some(put), ..Default::default() })
-    }
-
-    /// A transaction that puts two keys.
-    fn txn(self, value: &'static str) -> Self {
-        let op = |key| pb::RequestOp {
-            request: Some(pb::request_op::Request::RequestPut(put(key, value))),
-        };
-        let txn = pb::TxnRequest { success: vec![op(b's'), op(b't')], ..Default::default() };
-        self.request(pb::InternalRaftRequest { txn: Some(txn), ..Default::default() })
-    }
-
-    fn no_space(self, action: pb::alarm_request::AlarmAction) -> Self {
-        let alarm = pb::AlarmRequest { action: action.into(), member_id: 1, alarm: 1 };
-        self.request(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() })
-    }
-
-    /// A disk with the database after this many entries.
-    fn database(&self, applied: usize) -> MemDisk {
-        let disk = MemDisk::new();
-        boot::prepare(&files(&disk), &Start::Ordinary).expect("folders");
-        let pages = bolt::Options { page_size: 1024, map_bytes: 0, alloc_bytes: 0, no_sync: false };
-        bolt::Db::open(disk.clone(), &files(&disk).database_path(), pages).expect("a file");
-        let (mut backend, mut committer) = database(&disk);
-        committer.add_checksums(&mut backend, |_| ()).expect("checksums");
-        cluster::save_storage_version(Some(Version::STORAGE_MAX), &mut backend);
-        let now = Duration::ZERO;
-        let cluster = Cluster::from_members(9, []);
-        let restored =
-            Applier::restore(backend, Default::default(), cluster, ConfState::default(), 0, now);
-        let (mut applier, _hub) = restored.expect("a state");
-        let mut output = Output::default();
-        applier.handle(Input::Entries(self.entries[..applied].to_vec()), now, &mut output);
-        while let Some(batch) = output.commit.take().or_else(|| applier.close()) {
-            let committed = committer.commit(batch).expect("a commit");
-            applier.handle(Input::Committed(committed), now, &mut output);
-        }
-        disk
-    }
-
-    /// Adds the WAL, with a snapshot at this index.
-    fn beside(&self, disk: MemDisk, snapshot: usize) -> MemDisk {
-        self.beside_with(disk, &self.entries[..snapshot], snapshot)
-    }
-
-    /// The same for a WAL that had the entries `before` when it recorded the snapshot.
-    fn beside_with(&self, disk: MemDisk, before: &[Entry], snapshot: usize) -> MemDisk {
-        let ids = wal::Metadata { node_id: 1, cluster_id: 9 };
-        let mut log =
-            Wal::create(disk.clone(), "/wal".as_ref(), &ids, options().log).expect("a WAL");
-        log.save(&HardState::default(), before, true).expect("saved");
-        if let Some(last) = self.entries[..snapshot].last() {
-            let file = database(&self.database(snapshot)).1.view();
-            let conf_state = cluster::conf_state_of(&file).ok();
-            log.save_snapshot(&SnapshotRecord { index: last.index, term: last.term, conf_state })
-                .expect("saved");
-        }
-        let state = HardState { term: self.term, vote: 1, commit: self.entries.len() as u64 };
-        log.save(&state, &self.entries[snapshot..], true).expect("saved");
-        for dir in ["/", "/data", "/data/member"] {
-            disk.sync_dir(dir.as_ref()).expect("synced");
-        }
-        disk
-    }
-}
-
-fn put(key: u8, value: &'static str) -> pb::PutRequest {
-    pb::PutRequest { key: vec![key].into(), value: value.into(), ..Default::default() }
-}
-
-fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk {
-    let (mut backend, mut committer) = database(&disk);
-    edit(&mut backend);
-    committer.commit(backend.freeze().expect("rows")).expect("a commit");
-    disk
-}
+use crate::history::{History, as_of_etcd, change, put};
+use crate::startup::{contents, database, files, open, restart, restore_applier, verify};
 
 #[test]
 fn only_a_wal_with_the_whole_history_shows_a_put_that_nobody_made() {
@@ -343,7 +212,7 @@ fn restored(history: &History, members: u64) -> MemDisk {
 fn origin(disk: &MemDisk) -> Option<Origin> {
     let loaded = restart(disk, &Start::Ordinary).expect("a member");
     let applier = restore_applier(&loaded).expect("a state");
-    Origin::establish(&files(disk), &loaded.boot, loaded.began_empty, &applier).expect("no fault")
+    Origin::establish(&files(disk), &loaded.boot, loaded.beginning, &applier).expect("no fault")
 }
 
 #[test]
@@ -451,6 +320,39 @@ fn a_member_knows_its_origin_for_as_long_as_it_has_the_same_log() {
     let replaced = with_stored_origin(later.beside(later.database(4), 0));
     assert_eq!(origin(&replaced), Some(Origin::EMPTY));
     assert!(!replaced.exists(&path).expect("a directory"));
+}
+
+#[test]
+fn a_snapshot_ends_the_origin_unless_the_leader_has_told_the_same() {
+    let founded = History::bootstrapped(&[1, 2]);
+    let later = founded.clone().puts("xyz", "1");
+    let restored = founded.beside(restored(&founded.clone().puts("ab", "1"), 2), 2);
+    let restored_origin = origin(&restored).expect("an origin");
+    let stored = files(&restored).read(StateFile::Origin).expect("read").expect("a file");
+    for (expected, first_snapshot) in [(Origin::EMPTY, 3), (restored_origin, 2)] {
+        let with_wal = |database: MemDisk, logged: usize, snapshot| {
+            if expected != Origin::EMPTY {
+                files(&database).replace(StateFile::Origin, &stored).expect("written");
+            }
+            later.beside_with(database, &later.entries[..logged], snapshot)
+        };
+        let disk = with_wal(later.database(5), first_snapshot, first_snapshot);
+        for (introduction, survives) in [(&expected.introduction(&[])[..], true), (&[], false)] {
+            let result = Origin::survives_snapshot(&files(&disk), introduction);
+            assert_eq!(result.expect("no fault"), survives);
+            assert_eq!(origin(&disk), survives.then_some(expected));
+        }
+
+        // etcd has run meanwhile. It has taken a snapshot itself, or has got one from its leader.
+        let of_etcd = || as_of_etcd(later.database(5));
+        assert_eq!(origin(&with_wal(of_etcd(), first_snapshot, first_snapshot)), Some(expected));
+        let disk = with_wal(of_etcd(), 2, 4);
+        assert_eq!(origin(&disk), None);
+        let (mut backend, mut committer) = database(&disk);
+        committer.add_checksums(&mut backend, |_| ()).expect("checksums");
+        drop((backend, committer));
+        assert_eq!(origin(&disk), None);
+    }
 }
 
 #[test]

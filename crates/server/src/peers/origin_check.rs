@@ -1,12 +1,14 @@
 //! Rejects the messages of members that began with other data, and logs why; see
 //! [`replica::origin`].
 
+use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::hex;
-use parking_lot::Mutex;
-use platform::Throttle;
+use parking_lot::{Mutex, RwLock};
+use platform::{Disk, Throttle};
+use replica::data_dir::DataDir;
 use replica::origin::Origin;
 use tracing::error;
 
@@ -15,33 +17,50 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Compares this member's origin with those of its peers.
 pub(crate) struct OriginCheck {
-    origin: Origin,
-    /// The handshake of a member without self-healing, which never changes.
-    plain_introduction: Bytes,
+    /// The origin if it is known, with the handshake of a member without self-healing.
+    known: RwLock<Option<(Origin, Bytes)>>,
     log_throttle: Mutex<Throttle<Instant>>,
 }
 
 impl OriginCheck {
-    pub(crate) fn new(origin: Origin) -> Self {
-        let log_throttle = Mutex::new(Throttle::new(LOG_INTERVAL));
-        Self { origin, plain_introduction: origin.introduction(&[]), log_throttle }
+    pub(crate) fn new(origin: Option<Origin>) -> Self {
+        let known = RwLock::new(origin.map(|origin| (origin, origin.introduction(&[]))));
+        Self { known, log_throttle: Mutex::new(Throttle::new(LOG_INTERVAL)) }
+    }
+
+    fn origin(&self) -> Option<Origin> {
+        self.known.read().as_ref().map(|(origin, _)| *origin)
     }
 
     /// The handshake, which includes the `history` of self-healing.
     pub(crate) fn introduction(&self, history: Option<Bytes>) -> Bytes {
-        match history {
-            Some(history) => self.origin.introduction(&history),
-            None => self.plain_introduction.clone(),
+        match (&*self.known.read(), history) {
+            (Some((origin, _)), Some(history)) => origin.introduction(&history),
+            (Some((_, plain_introduction)), None) => plain_introduction.clone(),
+            (None, history) => history.unwrap_or_default(),
         }
+    }
+
+    /// See [`Origin::survives_snapshot`].
+    pub(crate) fn accept_snapshot<D: Disk>(
+        &self,
+        files: &DataDir<D>,
+        introduction: &[u8],
+    ) -> io::Result<()> {
+        if !Origin::survives_snapshot(files, introduction)? {
+            *self.known.write() = None;
+        }
+        Ok(())
     }
 
     /// Whether Raft may receive the messages of the member `from`, which has sent this handshake.
     pub(crate) fn admits(&self, local_id: u64, from: u64, introduction: &[u8]) -> bool {
-        let Some(remote) = self.origin.conflict(introduction) else { return true };
+        let Some(local) = self.origin() else { return true };
+        let Some(remote) = local.conflict(introduction) else { return true };
         if self.log_throttle.lock().is_due(Instant::now()) {
             error!(
                 "local-member-id" = hex(local_id),
-                "local-member-data" = describe(self.origin),
+                "local-member-data" = describe(local),
                 "remote-peer-id" = hex(from),
                 "remote-peer-data" = describe(remote),
                 advice = "all members must be restored from the same snapshot or backup revision, with the same flags. Stop the one whose data is wrong, move its data directory away, and restore it like the others. If it has served, remove it and add it again instead",

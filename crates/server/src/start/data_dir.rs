@@ -76,6 +76,12 @@ fn announce_repairs<D: Disk>(accepted: &Accepted, dir: &DataDir<D>) {
     if let Some(error) = accepted.unused_database() {
         warn!(path = %dir.database_path().display(), %error, "removing the database of an interrupted first start");
     }
+    if accepted.has_outrun_wal() {
+        warn!(
+            advice = "nothing is wrong if etcd was killed. If the WAL is an old copy, remove this member and add it again",
+            "etcd has applied entries that are not in the WAL; continuing from the database"
+        );
+    }
     if accepted.entries_to_replay() > 0 {
         warn!(
             "number-of-entries" = accepted.entries_to_replay(),

@@ -46,6 +46,9 @@ impl StartFailure {
             Refusal::Foreign(_) | Refusal::CommitBeyondWal { .. } | Refusal::NoMemberId => {
                 advise("Check --data-dir and --wal-dir, or put this member's own files back")
             }
+            Refusal::NeedsEtcd { .. } => advise(
+                "Start etcd 3.5 on it, wait until `etcdctl endpoint health` succeeds for this member, stop it, and start this server again",
+            ),
             Refusal::LostWal { .. } => LaunchError::Log(format!(
                 "{refusal}. Check --wal-dir, and that its volume is mounted"
             )),

@@ -96,7 +96,7 @@ pub(crate) fn restore<D: Disk>(
     info!("current-rev" = reader.current_revision(), "kvstore restored");
     let files = &storage.dir;
     let origin =
-        Origin::establish(files, &boot, loaded.began_empty, &applier).map_err(|err| match err {
+        Origin::establish(files, &boot, loaded.beginning, &applier).map_err(|err| match err {
             origin::Error::Keys(err) => {
                 StartFailure::Refused(apply::RestoreError::Store(err).into())
             }

@@ -1,14 +1,17 @@
 //! The `peers` thread: starts the transport and the peer tasks, and forwards the transport's
 //! events. Consensus also runs here if the member has peers.
 
+use std::error::Error;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use apply::Applier;
 use bytes::Bytes;
-use platform::Disk;
+use platform::{Disk, OsDisk};
 use replica::Event;
 use replica::comparison::Marker;
+use replica::data_dir::DataDir;
 use replica::origin::Origin;
 use rpc::{AccessLog, ForwardedRequest, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
@@ -137,7 +140,8 @@ fn start_transport<D: Disk>(
         max_learners: shared.config.max_learners,
         standby,
         failover_detector,
-        origin_check: origin.map(OriginCheck::new),
+        origin_check: OriginCheck::new(origin),
+        files: shared.config.files(),
     });
     let transport = Transport::start(config, event_receiver, snapshotter, metrics)
         .map_err(LaunchError::resources)?;
@@ -155,7 +159,8 @@ struct EventReceiver {
     max_learners: usize,
     standby: Option<Arc<StandbyContext>>,
     failover_detector: Arc<SharedDetector>,
-    origin_check: Option<OriginCheck>,
+    origin_check: OriginCheck,
+    files: DataDir<OsDisk>,
 }
 
 impl EventReceiver {
@@ -226,18 +231,12 @@ impl Owner for EventReceiver {
 
     fn introduction(&self) -> Bytes {
         let history = self.active_heal_record().map(|record| record.history.lock().introduction());
-        match &self.origin_check {
-            Some(check) => check.introduction(history),
-            None => history.unwrap_or_default(),
-        }
+        self.origin_check.introduction(history)
     }
 
     fn admits(&self, from: u64, introduction: &[u8]) -> bool {
         let local_id = self.requests.state.member_id;
-        let has_same_origin = self
-            .origin_check
-            .as_ref()
-            .is_none_or(|check| check.admits(local_id, from, introduction));
+        let has_same_origin = self.origin_check.admits(local_id, from, introduction);
         if let Some(record) = self.active_heal_record()
             && !record.history.lock().admits(introduction)
         {
@@ -251,6 +250,17 @@ impl Owner for EventReceiver {
         if let Some(record) = self.active_heal_record() {
             record.history.lock().expect_snapshot(introduction);
         }
+    }
+
+    fn check_snapshot(
+        &self,
+        message: raft::Message,
+        database: &Path,
+        introduction: &[u8],
+    ) -> Result<raft::Message, Box<dyn Error + Send + Sync>> {
+        let message = replica::received::check(&self.files, database, message)?;
+        self.origin_check.accept_snapshot(&self.files, introduction)?;
+        Ok(message)
     }
 
     fn snapshot_found_no_room(&self) {

@@ -616,8 +616,10 @@ impl Harness {
             return Ok(());
         };
         let receiver = message.to;
-        process.receive_snapshot(message, &body, self.rng.below(1000), false)?;
-        self.send_event(from, Event::SnapshotSent { to: receiver, status: SnapshotStatus::Finish });
+        let is_taken =
+            process.receive_snapshot(message, &[], &body, self.rng.below(1000), false)?;
+        let status = if is_taken { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+        self.send_event(from, Event::SnapshotSent { to: receiver, status });
         Ok(())
     }
 

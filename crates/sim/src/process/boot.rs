@@ -16,6 +16,7 @@ use replica::{Replica, TimeLimits};
 
 use super::disk_stages::disk_writer;
 use super::keep_alives::KeepAlives;
+use super::like_etcd::StaleLabels;
 use super::space::{DiskGuard, GuardedDisk};
 use super::{Exit, Leadership, Process, disk_error, index_cache, invariants};
 use crate::request_id::{self, SERVER_REACTOR};
@@ -145,6 +146,7 @@ impl Process {
         let mut storage = loaded.storage;
         let cache = index_cache::load(&files, start, &loaded.cluster, &loaded.backend.reader())?;
         let has_used_index_cache = cache.is_some();
+        let stale_labels = StaleLabels::new(&loaded.boot);
         let (mut applier, hub) = Applier::restore_with(
             loaded.backend,
             cache.map(|cache| cache.install(&mut storage.committer)),
@@ -175,7 +177,7 @@ impl Process {
             seed,
             log_level: None,
         };
-        let origin = Origin::establish(&files, &loaded.boot, loaded.began_empty, &applier)
+        let origin = Origin::establish(&files, &loaded.boot, loaded.beginning, &applier)
             .map_err(disk_error)?;
         let replica = Replica::new(options, loaded.boot).map_err(disk_error)?;
         storage.remove_orphans().map_err(refused)?;
@@ -206,6 +208,7 @@ impl Process {
             origin,
             log: disk_writer(log, disk, settings),
             wal_dir: files.wal_dir,
+            stale_labels,
             disk: disk.clone(),
             committer,
             disk_guard: guard,

@@ -7,6 +7,9 @@ use apply::Input;
 use backend::DefragProgress;
 use platform::{Disk as _, MemDisk};
 use raft::Message;
+use replica::origin::Origin;
+use replica::received::{self, Rejection};
+use replica::survey::Refusal;
 use replica::{
     DiskInput, DiskProgress, DiskWriter, Event, Installed, LogWriter, Persist, Preallocation,
     PurgeOptions, install_database,
@@ -119,19 +122,22 @@ impl Process {
     }
 
     /// Receives the database of a snapshot in chunks, and then its message. With `is_truncated`,
-    /// the transfer breaks off in the middle.
+    /// the transfer breaks off in the middle. Returns whether Raft gets the message.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn receive_snapshot(
         &mut self,
         message: Message,
+        handshake: &[u8],
         database: &[u8],
         unique_id: u64,
         is_truncated: bool,
-    ) -> Result<(), Exit> {
-        let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
-        let mut file = self.log.snapshotter().receive_db(index, unique_id).map_err(disk_error)?;
+    ) -> Result<bool, Exit> {
+        let index_of =
+            |message: &Message| message.snapshot.as_ref().map_or(0, |it| it.metadata.index);
+        let file = self.log.snapshotter().receive_db(index_of(&message), unique_id);
+        let mut file = file.map_err(disk_error)?;
         let parts = database.chunks(32 << 10);
         let count = parts.len();
         for part in parts.take(if is_truncated { count / 2 } else { count }) {
@@ -139,11 +145,24 @@ impl Process {
         }
         if is_truncated {
             file.abort();
-            return Ok(());
+            return Ok(false);
         }
+        let files = files_on(self.disk.clone());
+        let message = match received::check(&files, file.path(), message) {
+            Ok(message) => message,
+            Err(Rejection::Database(error @ Refusal::Disk(_))) => return Err(disk_error(error)),
+            Err(_) => {
+                file.abort();
+                return Ok(false);
+            }
+        };
+        if !Origin::survives_snapshot(&files, handshake).map_err(disk_error)? {
+            self.origin = None;
+        }
+        file.set_index(index_of(&message));
         file.finish().map_err(disk_error)?;
         self.events.push_back(Event::Peer(message));
-        Ok(())
+        Ok(true)
     }
 
     pub(super) fn run_disk(&mut self, batch: usize, observer: &mut Observer) -> Result<(), Exit> {

@@ -302,15 +302,14 @@ impl World {
         if let Some(history) = &mut process.history {
             history.expect_snapshot(&handshake);
         }
-        let result = process.receive_snapshot(message, &database, unique_id, is_truncated);
-        let status = match (&result, is_truncated) {
-            (Ok(()), false) => SnapshotStatus::Finish,
-            _ => SnapshotStatus::Failure,
-        };
+        let result =
+            process.receive_snapshot(message, &handshake, &database, unique_id, is_truncated);
+        let status =
+            if result == Ok(true) { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         if status == SnapshotStatus::Finish && self.faults_enabled {
             self.maybe_disrupt_install(to);
         }
-        self.after_step(to, Vec::new(), result);
+        self.after_step(to, Vec::new(), result.map(drop));
         self.report_snapshot(from, receiver, status);
     }
 

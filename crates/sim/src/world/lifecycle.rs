@@ -81,8 +81,11 @@ impl World {
         if self.nodes[node].process.is_some() && !self.has_operator_errors() {
             self.report_peer_down(node);
         }
+        let committed = self.nodes[node].process.take().map(|it| it.replica.logged_commit());
+        if let Some(committed) = committed {
+            self.maybe_leave_database_ahead(node, committed);
+        }
         let host = &mut self.nodes[node];
-        host.process = None;
         host.write_path = WritePath::default();
         host.outputs.clear();
         host.lease_forwarding = LeaseForwarding::default();
@@ -98,6 +101,23 @@ impl World {
         self.watchers.handle_exit(node);
         self.drop_connections(node);
         self.abort_transfers(Some(node));
+    }
+
+    /// Lets a member that simulates etcd have applied more than it has written. The further state
+    /// is taken from the leader, so this is left out where faults can make that differ.
+    fn maybe_leave_database_ahead(&mut self, node: usize, committed: u64) {
+        let host = &self.nodes[node];
+        if !host.simulates_etcd
+            || host.disk.capacity().is_some()
+            || self.plan.heals()
+            || self.is_operator_managed()
+        {
+            return;
+        }
+        let leader = self.leader().and_then(|leader| self.nodes[leader].process.as_ref());
+        if leader.is_some_and(|leader| leader.leave_database_ahead(&host.disk, committed)) {
+            self.count_event("database ahead of the WAL");
+        }
     }
 
     /// Kills a process, and lets the power fail.

@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use raft::{Message, MessageType};
 use tracing::{info, warn};
 
-use super::save::{SaveError, TransferHeader, save};
+use super::save::{SaveError, Saved, TransferHeader, save};
 use super::{InFlight, index_of};
 use crate::codec::{CodecError, MessageDecoder};
 use crate::hex;
@@ -63,6 +63,7 @@ impl ReceiveError {
 pub(crate) async fn receive(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
+    handshake_metadata: Vec<u8>,
     mut body: Incoming,
 ) -> Result<(), ReceiveError> {
     let started_at = Instant::now();
@@ -87,10 +88,11 @@ pub(crate) async fn receive(
     );
     let in_flight =
         InFlight::new(metrics.snapshot_receive_inflights_total.with_label_values(&[&from]));
-    let saved = save(shared, TransferHeader::new(&message, headers), first_chunk, &mut body).await;
+    let header = TransferHeader::new(message, headers, handshake_metadata);
+    let saved = save(shared, header, first_chunk, &mut body).await;
     drop(in_flight);
-    let bytes = match saved {
-        Ok(bytes) => bytes,
+    let Saved { message, bytes } = match saved {
+        Ok(saved) => saved,
         Err(err) => {
             warn!(
                 "local-member-id" = hex(shared.config.id),
@@ -155,7 +157,7 @@ fn deliver(
     started_at: Instant,
 ) -> Result<(), ReceiveError> {
     let metrics = &shared.metrics;
-    match shared.deliver(message) {
+    match shared.deliver_any(message) {
         MessageOutcome::Delivered => {
             metrics.snapshot_receive_success.with_label_values(&[from]).inc();
             metrics

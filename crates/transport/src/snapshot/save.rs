@@ -35,6 +35,11 @@ pub(crate) enum SaveError {
     Connection(io::Error),
     #[error("invalid database")]
     Invalid,
+    #[error(
+        "{0}. Nothing of the snapshot is kept, and this member's data is unchanged. The leader tries again; if this \
+         repeats, move the leadership to another member, and check the sender's data"
+    )]
+    Unusable(Box<dyn std::error::Error + Send + Sync>),
     #[error("the database does not have the announced size")]
     WrongSize,
     #[error("no such transfer to resume at this offset")]
@@ -55,12 +60,21 @@ pub(super) struct TransferHeader {
     transfer: Option<Transfer>,
     /// Where in the database the bytes begin, if the request resumes a transfer.
     offset: Option<u64>,
+    handshake_metadata: Vec<u8>,
+}
+
+/// A snapshot whose database is saved.
+pub(super) struct Saved {
+    /// The message for Raft.
+    pub(super) message: Message,
+    /// The size of the database.
+    pub(super) bytes: u64,
 }
 
 impl TransferHeader {
-    pub(super) fn new(message: &Message, headers: &HeaderMap) -> Self {
+    pub(super) fn new(message: Message, headers: &HeaderMap, handshake_metadata: Vec<u8>) -> Self {
         let offset = resume::parse_u64_header(headers, &resume::OFFSET);
-        Self { message: message.clone(), transfer: Transfer::from_headers(headers), offset }
+        Self { message, transfer: Transfer::from_headers(headers), offset, handshake_metadata }
     }
 }
 
@@ -83,13 +97,13 @@ struct BlockQueue {
     written: std::sync::mpsc::Sender<Vec<u8>>,
 }
 
-/// Saves `chunk` and the rest of the body; returns the size of the database.
+/// Saves `chunk` and the rest of the body.
 pub(super) async fn save(
     shared: &Arc<Shared>,
     header: TransferHeader,
     mut chunk: Bytes,
     body: &mut InBody<'_>,
-) -> Result<u64, SaveError> {
+) -> Result<Saved, SaveError> {
     let (mut blocks, written) = Blocks::new(header.offset.unwrap_or(0));
     let (sender, received) = mpsc::channel(CHUNKS_MAX);
     let queue = BlockQueue { received, written };
@@ -126,14 +140,15 @@ pub(super) async fn save(
 /// Writes the blocks of one request. Afterwards the file is complete, suspended or removed.
 fn write(
     shared: &Arc<Shared>,
-    header: TransferHeader,
+    mut header: TransferHeader,
     queue: BlockQueue,
-) -> Result<u64, SaveError> {
+) -> Result<Saved, SaveError> {
+    let handshake_metadata = std::mem::take(&mut header.handshake_metadata);
     let mut partial = PartialSnapshot::open(shared, header)?;
-    match partial.append(queue).and_then(|()| partial.check()) {
-        Ok(()) => {
+    match partial.append(queue).and_then(|()| partial.check(shared, &handshake_metadata)) {
+        Ok(message) => {
             shared.latest_transfer.finish(partial.transfer);
-            partial.finish(&shared.metrics)
+            partial.finish(message, &shared.metrics)
         }
         Err(SaveError::Stopped) => {
             partial.suspend(shared);
@@ -153,7 +168,7 @@ impl PartialSnapshot {
 
     /// Creates the file, or reuses the one that the request resumes.
     fn open(shared: &Shared, header: TransferHeader) -> Result<Self, SaveError> {
-        let TransferHeader { message, transfer, offset } = header;
+        let TransferHeader { message, transfer, offset, .. } = header;
         let latest = &shared.latest_transfer;
         if let Some(offset) = offset {
             let expected = (transfer, offset, &message);
@@ -189,26 +204,29 @@ impl PartialSnapshot {
         Ok(())
     }
 
-    /// Checks that the file is complete, and begins with the meta page of a database. DIFF(etcd):
-    /// etcd accepts any file, and stops when it can't open it.
-    fn check(&self) -> Result<(), SaveError> {
+    /// Checks that the file is a complete database that the owner can use, and returns the message
+    /// for Raft. DIFF(etcd): etcd accepts any file, and stops when it can't open it.
+    fn check(&self, shared: &Shared, handshake_metadata: &[u8]) -> Result<Message, SaveError> {
         if self.head.get(DATABASE_HEAD_BYTES - DATABASE_MAGIC.len()..) != Some(&DATABASE_MAGIC) {
             return Err(SaveError::Invalid);
         }
         if self.transfer.is_some_and(|transfer| transfer.size != self.len) {
             return Err(SaveError::WrongSize);
         }
-        Ok(())
+        shared
+            .owner
+            .check_snapshot(self.message.clone(), self.file.path(), handshake_metadata)
+            .map_err(SaveError::Unusable)
     }
 
-    fn finish(self, metrics: &Metrics) -> Result<u64, SaveError> {
+    fn finish(self, message: Message, metrics: &Metrics) -> Result<Saved, SaveError> {
         let sync_started_at = Instant::now();
-        let bytes = self.file.finish()?;
+        let bytes = self.file.finish(index_of(&message))?;
         metrics.snap_db_fsync_duration_seconds.observe(sync_started_at.elapsed().as_secs_f64());
         metrics
             .snap_db_save_total_duration_seconds
             .observe(self.started_at.elapsed().as_secs_f64());
-        Ok(bytes)
+        Ok(Saved { message, bytes })
     }
 
     /// Keeps the file for [`PARTIAL_RETENTION`] if its transfer can be resumed, and removes it

@@ -37,6 +37,7 @@ const CASES: &[Case] = &[
     ("POST /raft/snapshot", VALID_HEADERS, "\0\0\0\0\0\0\0\x09\x08", &["HTTP/1.1 400 ", "\r\n\r\nfailed to decode raft message (unexpected EOF)\n"]),
     ("POST /raft/snapshot", VALID_HEADERS, "\0\0\0\0\0\0\0\x02\x08\x05", &["HTTP/1.1 400 ", "\r\n\r\nwrong raft message type\n"]),
     ("POST /raft/snapshot", VALID_HEADERS, "\0\0\0\0\0\0\0\x02\x08\x07", &["HTTP/1.1 400 ", "failed to decode raft message"]),
+    ("POST /raft", VALID_HEADERS, "\x08\x07\x10\x01\x18\x02", &["HTTP/1.1 500 ", "\r\n\r\nerror processing raft message\n"]),
     ("GET /raft/probing", "", "", &["HTTP/1.1 200 ", "\r\n\r\n{\"OK\":true,\"Now\":\"20"]),
     ("GET /version", "", "", &["HTTP/1.1 200 ", "content-type: application/json\r\n", "\r\n\r\n{\"etcdserver\":\"3.7.5\",\"etcdcluster\":\"3.7.0\",\"storage\":\"unknown\"}"]),
     ("GET /members", "", "", &["HTTP/1.1 200 ", "x-etcd-cluster-id: c1\r\n", "\r\n\r\n[]\n"]),
