@@ -154,7 +154,7 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
         }
     }
 
-    // With the setting left in place, this would remove the others again.
+    // The forced member keeps the others at its next start.
     machines.run("m1", "sudo systemctl restart etcd")?;
     check_cluster(machines)?;
     await_no_alert(machines, "EtcdNoQuorum|EtcdMemberDown|EtcdMemberCutOff")
