@@ -46,7 +46,7 @@ pub fn purge_while<D: Disk>(
     for (position, name) in segments.into_iter().take(excess).enumerate() {
         let end = first_indexes[position + 1..].iter().copied().min().unwrap_or(u64::MAX);
         let is_allowed = || may_remove(first_indexes[position]..end, excess - position);
-        if !remove_released(disk, &dir.join(&name), is_allowed)? {
+        if !remove_released(disk, dir, &name, is_allowed)? {
             break;
         }
         removed.push(name);
@@ -69,7 +69,7 @@ pub fn purge_while<D: Disk>(
 pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, snapshot_index: u64) -> Result<bool, Error> {
     match names::segments(disk, dir)?[..] {
         [oldest, next, ..] if next.index < snapshot_index => {
-            remove_released(disk, &dir.join(oldest.to_string()), || true)
+            remove_released(disk, dir, &oldest.to_string(), || true)
         }
         _ => Ok(false),
     }
@@ -78,12 +78,20 @@ pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, snapshot_index: u64) -> Resul
 /// Removes a segment if it is not locked and `is_allowed` agrees. Returns whether it did.
 fn remove_released<D: Disk>(
     disk: &D,
-    path: &Path,
+    dir: &Path,
+    name: &str,
     is_allowed: impl FnOnce() -> bool,
 ) -> Result<bool, Error> {
+    let path = &dir.join(name);
     let file = disk.open(path, Open::ReadWrite).context("open", path)?;
     let is_removable = file.try_lock().context("lock", path)? && is_allowed();
     if is_removable {
+        // The previous removal must be durable first, because etcd does not start if a power
+        // failure leaves a gap between the segments. A full disk needs the space in any case.
+        match disk.sync_dir(dir) {
+            Err(error) if platform::is_disk_full(&error) => {}
+            result => result.context("sync", dir)?,
+        }
         disk.remove(path).context("remove", path)?;
     }
     Ok(is_removable)

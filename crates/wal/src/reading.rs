@@ -16,6 +16,9 @@ use crate::{Error, Replay, SnapshotRecord};
 pub struct Reading {
     pub(crate) start_snapshot: SnapshotRecord,
     pub(crate) replayer: Replayer,
+    /// Whether the snapshot's record lies before the segment that has its index in the name. etcd
+    /// gives a segment too low a name if it has restarted without an entry at that index.
+    is_record_earlier: bool,
     /// The segments that were read.
     names: Vec<SegmentName>,
     /// The end of the last valid record in the last of them.
@@ -31,6 +34,7 @@ impl Reading {
         Self {
             start_snapshot: start_snapshot.clone(),
             replayer: Replayer::default(),
+            is_record_earlier: false,
             names: Vec::new(),
             offset: 0,
             crc: 0,
@@ -46,9 +50,29 @@ impl Reading {
         dir: &Path,
         start_snapshot: &SnapshotRecord,
     ) -> Result<Self, Error> {
-        let names = names::segments_from(disk, dir, start_snapshot.index)?;
-        let files = replay::open_files(disk, dir, &names)?;
-        Self::new(start_snapshot).read_to_end(dir, replay::sources(&files))
+        let read = |reading: Self| {
+            let files = replay::open_files(disk, dir, &reading.needed_segments(disk, dir)?)?;
+            reading.read_to_end(dir, replay::sources(&files))
+        };
+        match read(Self::new(start_snapshot)) {
+            Err(Error::SnapshotNotFound) => {
+                read(Self { is_record_earlier: true, ..Self::new(start_snapshot) })
+            }
+            result => result,
+        }
+    }
+
+    /// The segments that have the snapshot's record and the entries after it.
+    pub(crate) fn needed_segments<D: Disk>(
+        &self,
+        disk: &D,
+        dir: &Path,
+    ) -> Result<Vec<SegmentName>, Error> {
+        if self.is_record_earlier {
+            names::newest_segments(disk, dir)
+        } else {
+            names::segments_from(disk, dir, self.start_snapshot.index)
+        }
     }
 
     /// Reads from the snapshot that is presumably the newest, and no older segment. Returns the

@@ -207,23 +207,19 @@ impl Replayer {
     /// conflicting Raft log, so the entries after that index are dropped.
     // DIFF(etcd): in etcd, such entries come back.
     fn handle_start_snapshot(&mut self, term: u64) {
-        let is_conflicting = self.term_at_snapshot.is_some_and(|logged_term| logged_term != term);
-        if is_conflicting && !self.is_snapshot_found {
+        if self.term_at_snapshot.take().is_some_and(|logged_term| logged_term != term) {
             self.truncate(0);
         }
         self.is_snapshot_found = true;
     }
 
     /// Handles an entry at or before the snapshot's index. Like any other entry, it replaces all
-    /// entries from its index on, unless the record of the snapshot has already been read.
+    /// entries from its index on. It can follow a record of the snapshot that a crash has left.
     // DIFF(etcd): in etcd, entries after the snapshot's index come back although an entry before it
     // had replaced them.
     fn entry_before_snapshot(&mut self, entry: &Entry, snapshot_index: u64) {
-        if !self.is_snapshot_found {
-            self.truncate(0);
-            self.term_at_snapshot =
-                if entry.index == snapshot_index { Some(entry.term) } else { None };
-        }
+        self.truncate(0);
+        self.term_at_snapshot = if entry.index == snapshot_index { Some(entry.term) } else { None };
     }
 
     fn entry(&mut self, data: &[u8], snapshot_index: u64) -> Result<(), Reason> {
@@ -393,14 +389,15 @@ pub fn visit_entries<D: Disk>(
     }
 }
 
-/// Returns the snapshots recorded in a WAL, oldest first, up to its last commit index. Only for
-/// these is it certain that the WAL continues from them.
+/// Returns the snapshots recorded in a WAL, in the order of their indexes, up to its last commit
+/// index. Only for these is it certain that the WAL continues from them.
 ///
 /// If a crash has come between a snapshot's record and its hard state, the log may have gone on
 /// without that snapshot, even in another cluster after etcd's `--force-new-cluster`. Such a record
-/// is left out, unless the WAL has no other.
+/// is left out, unless the WAL cannot be read from any other.
 ///
-/// DIFF(etcd): etcd starts from it once the commit index has passed it.
+/// DIFF(etcd): etcd starts from it once the commit index has passed it. etcd 3.7 also starts from
+/// the record that was written last, although it can write an older snapshot after a leader's.
 ///
 /// If the next record is the entry after the snapshot, the log has gone on from that snapshot. It
 /// then counts as committed, although a torn write has lost the hard state.
@@ -410,7 +407,14 @@ pub fn visit_entries<D: Disk>(
 /// # Errors
 /// If the disk fails or the WAL is corrupted other than by a torn tail.
 pub fn valid_snapshots<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
-    Ok(recorded_snapshots(disk, dir, &names::newest_segments(disk, dir)?)?.valid())
+    let snapshots = recorded_snapshots(disk, dir, &names::newest_segments(disk, dir)?)?;
+    let continued = snapshots.continued();
+    let has_segment = |record: &SnapshotRecord| snapshots.lowest_segment_index <= record.index;
+    Ok(if continued.last().is_some_and(has_segment) {
+        continued
+    } else {
+        snapshots.committed(|_| true)
+    })
 }
 
 /// A snapshot record, which may not be committed.
@@ -426,10 +430,14 @@ pub(crate) struct RecordedSnapshot {
 pub(crate) struct RecordedSnapshots {
     /// In the order in which they were written.
     pub(crate) all: Vec<RecordedSnapshot>,
+    /// The positions in `all` of the records that are above the commit index.
+    uncommitted: Vec<usize>,
     /// The last commit index, or the index of a snapshot that the entries after it continue.
     commit: u64,
     /// Whether the last record was that of a snapshot.
     is_after_snapshot: bool,
+    /// The lowest index in the names of the segments. An older snapshot lacks its entries.
+    lowest_segment_index: u64,
 }
 
 impl RecordedSnapshots {
@@ -438,16 +446,19 @@ impl RecordedSnapshots {
             std::mem::replace(&mut self.is_after_snapshot, kind == RecordType::Snapshot);
         match kind {
             RecordType::Snapshot => {
-                self.all.push(RecordedSnapshot { record: snapshot(data)?, is_abandoned: false });
+                let record = snapshot(data)?;
+                if record.index > self.commit {
+                    self.uncommitted.push(self.all.len());
+                }
+                self.all.push(RecordedSnapshot { record, is_abandoned: false });
             }
-            RecordType::State => self.commit = state(data)?.commit,
+            RecordType::State => self.set_commit(state(data)?.commit),
             RecordType::Entry => {
                 if is_after_snapshot && !known_bug!("torn-write-loses-snapshot") {
                     self.commit_if_continued_by(data);
                 }
-                let commit = self.commit;
-                let newest_first = self.all.iter_mut().rev();
-                for snapshot in newest_first.take_while(|snapshot| snapshot.record.index > commit) {
+                for position in &self.uncommitted {
+                    let snapshot = &mut self.all[*position];
                     let is_covered = |entry: Entry| entry.index <= snapshot.record.index;
                     snapshot.is_abandoned =
                         snapshot.is_abandoned || Entry::decode_slice(data).is_ok_and(is_covered);
@@ -465,27 +476,27 @@ impl RecordedSnapshots {
             && entry.index.checked_sub(1) == Some(record.index)
             && entry.term >= record.term
         {
-            self.commit = self.commit.max(record.index);
+            self.set_commit(self.commit.max(record.index));
         }
     }
 
-    fn committed(&self) -> impl Iterator<Item = &RecordedSnapshot> {
-        self.all.iter().filter(|snapshot| snapshot.record.index <= self.commit)
+    fn set_commit(&mut self, commit: u64) {
+        self.commit = commit;
+        self.uncommitted.retain(|position| self.all[*position].record.index > commit);
     }
 
-    /// The committed records that are not abandoned.
+    /// The committed records that are wanted, in the order of their indexes.
+    fn committed(&self, is_wanted: impl Fn(&RecordedSnapshot) -> bool) -> Vec<SnapshotRecord> {
+        let committed = self.all.iter().filter(|snapshot| snapshot.record.index <= self.commit);
+        let wanted = committed.filter(|snapshot| is_wanted(snapshot));
+        let mut records: Vec<_> = wanted.map(|snapshot| snapshot.record.clone()).collect();
+        records.sort_by_key(|record| record.index);
+        records
+    }
+
+    /// The committed records that are not abandoned, in the order of their indexes.
     pub(crate) fn continued(&self) -> Vec<SnapshotRecord> {
-        let continued = self.committed().filter(|snapshot| !snapshot.is_abandoned);
-        continued.map(|snapshot| snapshot.record.clone()).collect()
-    }
-
-    /// See [`valid_snapshots`].
-    fn valid(&self) -> Vec<SnapshotRecord> {
-        let continued = self.continued();
-        if continued.is_empty() {
-            return self.committed().map(|snapshot| snapshot.record.clone()).collect();
-        }
-        continued
+        self.committed(|snapshot| !snapshot.is_abandoned)
     }
 }
 
@@ -497,7 +508,8 @@ pub(crate) fn recorded_snapshots<D: Disk>(
 ) -> Result<RecordedSnapshots, Error> {
     let files = open_files(disk, dir, segments)?;
     let mut decoder = Decoder::new(dir, sources(&files));
-    let mut snapshots = RecordedSnapshots::default();
+    let lowest_segment_index = files.iter().map(|file| file.name.index).min().unwrap_or(0);
+    let mut snapshots = RecordedSnapshots { lowest_segment_index, ..RecordedSnapshots::default() };
     while let Next::Record(kind, data) = decoder.next()? {
         snapshots.record(kind, data).map_err(|reason| decoder.error(reason))?;
     }

@@ -193,7 +193,7 @@ impl<D: Disk> Wal<D> {
     ) -> Result<(Self, Replay), Error> {
         let mut segments = Vec::new();
         let mut segment_lens = Vec::new();
-        for name in names::segments_from(&disk, dir, reading.start_snapshot.index)? {
+        for name in reading.needed_segments(&disk, dir)? {
             let path = dir.join(name.to_string());
             let file = disk.open(&path, Open::ReadWrite).context("open", &path)?;
             if !file.try_lock().context("lock", &path)? {

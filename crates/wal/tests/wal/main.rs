@@ -7,6 +7,7 @@ mod format;
 mod lookup;
 mod reading;
 mod snap;
+mod snapshot_records;
 mod support;
 mod survey;
 mod tears;
