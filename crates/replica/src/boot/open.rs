@@ -42,8 +42,9 @@ impl<D: Disk> Prepared<D> {
         let Accepted { unused_database, continuation } = self.accepted;
         if unused_database.is_some() {
             let path = dir.database_path();
-            let removed = dir.disk.remove(&path);
-            removed.map_err(|source| Error::Folder { operation: "remove", path, source })?;
+            // It may also be a small database that has lost both of its meta pages.
+            let renamed = dir.disk.rename(&path, &path.with_extension("broken"));
+            renamed.map_err(|source| Error::Folder { operation: "rename", path, source })?;
             file = None;
         }
         let (backend, committer) = open_database(&dir, file, continuation.is_some(), options)?;

@@ -198,6 +198,8 @@ fn a_corrupted_database_counts_as_unused_only_if_it_is_tiny_and_has_no_log() {
         let found = prepared.map(|prepared| prepared.accepted.unused_database().is_some()).ok();
         assert_eq!(open(&disk, &Start::Ordinary).is_ok(), is_unused);
         assert_eq!(found, is_unused.then_some(true), "{bytes} bytes, {has_log}");
+        let kept = if is_unused { format!("{DB}.broken") } else { DB.to_owned() };
+        assert!(disk.files(Path::new(SNAP_DIR)).contains(&(kept.into(), bytes as u64)));
     }
 }
 

@@ -99,7 +99,7 @@ impl Directory {
 fn first_start_note(accepted: &Accepted) -> &'static str {
     match accepted.unused_database() {
         Some(_) => {
-            "There is no log, so a member would delete this database, and start without data"
+            "There is no log, so a member would rename this file to db.broken, and start without data"
         }
         None => "There is no log, and no applied entry, so a member would start without data",
     }
