@@ -10,8 +10,10 @@ pub(crate) mod send;
 pub(crate) mod thread;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use prometheus::IntGauge;
 use raft::Message;
 use tracing::info;
@@ -46,11 +48,20 @@ pub(crate) trait PartialFile: Send {
 pub(crate) struct SnapshotDir<D: platform::Disk> {
     snapshotter: Snapshotter<D>,
     next_file_id: AtomicU64,
+    /// Held while a database gets its name. Otherwise two transfers of one index could both find
+    /// that name free, and the second could replace a file that is being installed.
+    naming: Arc<Mutex<()>>,
+}
+
+/// A database that is being received into a [`SnapshotDir`].
+struct ReceivedFile<D: platform::Disk> {
+    file: DbFile<D>,
+    naming: Arc<Mutex<()>>,
 }
 
 impl<D: platform::Disk> SnapshotDir<D> {
     pub(crate) fn new(snapshotter: Snapshotter<D>) -> Self {
-        Self { snapshotter, next_file_id: AtomicU64::new(0) }
+        Self { snapshotter, next_file_id: AtomicU64::new(0), naming: Arc::default() }
     }
 }
 
@@ -58,28 +69,30 @@ impl<D: platform::Disk> Store for SnapshotDir<D> {
     fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn PartialFile>, wal::Error> {
         self.snapshotter.check_room(bytes)?;
         let file_id = self.next_file_id.fetch_add(1, Ordering::Relaxed);
-        Ok(Box::new(self.snapshotter.receive_db(index, file_id)?))
+        let file = self.snapshotter.receive_db(index, file_id)?;
+        Ok(Box::new(ReceivedFile { file, naming: Arc::clone(&self.naming) }))
     }
 }
 
-impl<D: platform::Disk> PartialFile for DbFile<D> {
+impl<D: platform::Disk> PartialFile for ReceivedFile<D> {
     fn write(&mut self, chunk: &[u8]) -> Result<(), wal::Error> {
-        Self::write(self, chunk)
+        self.file.write(chunk)
     }
 
     fn path(&self) -> &Path {
-        Self::path(self)
+        self.file.path()
     }
 
     fn finish(mut self: Box<Self>, index: u64) -> Result<u64, wal::Error> {
-        self.set_index(index);
-        let (path, bytes) = Self::finish(*self)?;
+        self.file.set_index(index);
+        let _naming = self.naming.lock();
+        let (path, bytes) = self.file.finish()?;
         info!(path = %path.display(), bytes, size = gotext::size(bytes), "saved database snapshot to disk");
         Ok(bytes)
     }
 
     fn abort(self: Box<Self>) {
-        Self::abort(*self);
+        self.file.abort();
     }
 }
 
@@ -102,3 +115,6 @@ impl Drop for InFlight {
 fn index_of(message: &Message) -> u64 {
     message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index)
 }
+
+#[cfg(test)]
+mod tests;
