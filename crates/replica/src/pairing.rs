@@ -110,6 +110,28 @@ impl Database {
         })
     }
 
+    /// Takes the term from the WAL if etcd has stored the index and the term of adjacent entries.
+    /// For the empty entry that begins a term, it sets them one by one, and may commit in between.
+    pub(crate) fn correct_torn_term(&mut self, snapshot: &SnapshotRecord, replay: &Replay) {
+        let EntryId { term, index } = self.applied;
+        let entry_at = |index| entries_up_to(&replay.entries, index).last();
+        let id_at = |index| entry_at(index).map_or(entry_id_of(snapshot), Entry::id);
+        let is_empty = |index| entry_at(index).is_some_and(|entry| entry.data.is_empty());
+        let logged = id_at(index);
+        // Checksums prove nothing, because a start adds them before it stores the right term.
+        if logged.index != index || index == 0 || self.last_request.is_some() {
+            return;
+        }
+        let next = index.saturating_add(1);
+        let has_next_term = id_at(next).term == term && is_empty(next);
+        // An entry that is not committed may have been replaced by one of the former term.
+        let has_former_term =
+            id_at(index - 1).term == term && is_empty(index) && index <= replay.hard_state.commit;
+        if has_next_term || has_former_term {
+            self.applied = logged;
+        }
+    }
+
     pub(crate) fn has_exact_term(&self) -> bool {
         self.has_exact_term
     }

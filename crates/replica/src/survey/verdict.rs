@@ -225,7 +225,8 @@ fn describe<D: Disk>(
     file: &ReadTx,
 ) -> Result<Database, Refusal> {
     let ConsistentIndex { index, term } = ConsistentIndex::of_file(file)?;
-    let database = Database::read(Reader::of_file(file.clone()), EntryId { term, index })?;
+    let mut database = Database::read(Reader::of_file(file.clone()), EntryId { term, index })?;
+    database.correct_torn_term(&wal.snapshot, wal.replay());
     match database.is_restored_over(dir, &wal.snapshot, wal.replay()) {
         true => Err(Refusal::Foreign(Mismatch::Restored)),
         false => Ok(database),

@@ -107,6 +107,36 @@ fn the_database_of_any_earlier_moment_starts() {
 }
 
 #[test]
+fn a_term_that_etcd_has_stored_apart_from_its_index_is_taken_from_the_wal() {
+    let before = History::bootstrapped(&[1]).puts("ab", "1");
+    let first = before.entries.len() + 1;
+    let former_term = before.entries[first - 2].term;
+    let history = before.in_term(9).push(EntryType::Normal, Vec::new()).puts("cd", "2");
+    for (applied, term, is_torn) in [
+        (first, former_term, true),
+        (first - 1, 9, true),
+        (first + 1, former_term, false),
+        (first - 2, 9, false),
+        (first, 5, false),
+    ] {
+        let disk = history.database(applied);
+        let (mut backend, mut committer) = database(&disk);
+        backend.set_consistent_index(applied as u64, term);
+        committer.commit(backend.freeze().expect("a batch")).expect("a commit");
+        drop((backend, committer));
+        let disk = history.beside(without_request(disk), 0);
+        if is_torn {
+            let (opened, state) = open(&disk, &Start::Ordinary).expect("a start");
+            let loaded =
+                opened.resume(state.expect("a state"), &Start::Ordinary).expect("a member");
+            assert_eq!(loaded.backend.consistent_index().term, history.entries[applied - 1].term);
+        } else {
+            assert!(matches!(rejection(&disk), Refusal::Foreign(Mismatch::Term { .. })));
+        }
+    }
+}
+
+#[test]
 fn a_power_failure_during_a_replay_loses_nothing() {
     let history = History::bootstrapped(&[1]).puts("abcdef", "1");
     let expected = start(&history.beside(history.database(6), 6)).expect("a start");
