@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use api::etcdserverpb as pb;
 use backend::Bucket;
 use platform::{Disk, Fault, File, MemDisk, Open, Survival};
-use raft::{ConfChangeType, EntryType};
+use raft::{ConfChangeType, Entry, EntryType};
 use replica::boot::{Error, Start};
 use replica::data_dir::StateFile;
 use replica::invariants::Finding;
