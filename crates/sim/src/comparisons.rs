@@ -4,6 +4,7 @@
 //! A linearizable read is reduced to its guarantee: the member has applied what was committed when
 //! the read began. Members respond one at a time, so that entries are applied in between.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{PeerRelease, Version};
@@ -134,6 +135,7 @@ impl World {
         let view = LocalView {
             uptime: Duration::from_nanos(self.now - task.started_at),
             cluster: process.applier.cluster(),
+            releases: &BTreeMap::new(),
             connected: self.peers_of(node, process).len(),
             reader: &process.reader,
             database_bytes: node as u64 % 2 * LARGE_BYTES,

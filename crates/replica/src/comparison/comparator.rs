@@ -7,7 +7,7 @@
 //! etcd applies no entry while it computes a hash. So a member of etcd is asked only for a hash
 //! that it has recorded, unless the database is [small](SMALL_BYTES) and a difference was found.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::hashes::revision_to_ask;
@@ -36,6 +36,8 @@ pub struct LocalView<'a> {
     pub uptime: Duration,
     /// The members.
     pub cluster: &'a Cluster,
+    /// The releases of the other members, by ID.
+    pub releases: &'a BTreeMap<u64, PeerRelease>,
     /// The number of other members that are connected.
     pub connected: usize,
     /// The store.
@@ -49,6 +51,16 @@ impl LocalView<'_> {
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.cluster.members().map(|member| member.id).eq([self.cluster.local_id()])
+    }
+
+    fn is_small(&self) -> bool {
+        self.database_bytes <= SMALL_BYTES
+    }
+
+    /// Whether the voters have no majority without a member of etcd.
+    fn needs_etcd(&self) -> bool {
+        let is_etcd = |id| matches!(self.releases.get(&id), Some(PeerRelease::Other(_)));
+        !self.cluster.is_quorum(self.cluster.voters().filter(|voter| !is_etcd(voter.id)).count())
     }
 
     /// The time between routine comparisons. Each of them makes all members hash.
@@ -189,17 +201,20 @@ impl Comparator {
     /// What a member that has caught up requests; `None` if there is nothing to compare.
     pub fn plan(&mut self, purpose: Purpose, view: LocalView<'_>) -> Option<Plan> {
         self.doubted_revision = self.doubted_revision.min(view.reader.current_revision());
-        let is_small = view.database_bytes <= SMALL_BYTES;
         if purpose == Purpose::Newest {
-            let is_in_doubt = self.suspicion.is_some() || self.standing.is_contradicted();
-            return Some(Plan { asks_etcd: is_small && is_in_doubt, ..Plan::newest(view.reader) });
+            return Some(Plan { asks_etcd: self.asks_etcd(view), ..Plan::newest(view.reader) });
         }
         // A member that lacks the hash of the last compaction computes one. For an earlier
         // compaction it does not.
         let compacted = view.reader.compact_revision();
         let mut hashes = view.reader.compaction_hashes().into_iter();
-        let hash = hashes.rfind(|hash| is_small || hash.revision < compacted)?;
+        let hash = hashes.rfind(|hash| view.is_small() || hash.revision < compacted)?;
         Some(Plan { revision: hash.revision, asks_etcd: true })
+    }
+
+    /// Whether members of etcd are asked to compute a hash.
+    fn asks_etcd(&self, view: LocalView<'_>) -> bool {
+        view.is_small() && (self.suspicion.is_some() || self.standing.is_contradicted())
     }
 
     /// Whether a comparison shows a new tie, so that the owner must set
@@ -238,13 +253,18 @@ impl Comparator {
             _ => self.record(verdict) || has_new_suspect,
         };
         let now = view.uptime;
+        // A retry would only make the members hash again, with the same result.
+        let is_futile =
+            view.needs_etcd() && !self.asks_etcd(view) && self.standing != Standing::Unverified;
         match purpose {
             Purpose::Compaction if must_repeat => {
                 self.compaction_due_at = Some(now + RETRY_BACKOFF)
             }
             Purpose::Compaction => {}
             Purpose::Newest if must_repeat => self.repeat(now),
-            Purpose::Newest if verdict == Verdict::Confirmed => self.rest(now, view.interval()),
+            Purpose::Newest if verdict == Verdict::Confirmed || is_futile => {
+                self.rest(now, view.interval())
+            }
             Purpose::Newest => self.back_off(now, view.interval(), u32::MAX),
         }
     }

@@ -57,7 +57,7 @@ fn read_history<D: Disk>(files: &DataDir<D>, committed: u64) -> Option<FxHashSet
         terms.push(entry.term);
         logged_puts.extend(puts(&entry).map(|put| FxBuildHasher.hash_one((put.key, put.value))));
     });
-    // A snapshot from the leader replaces entries that the WAL does not have, or has in other terms.
+    // A received snapshot replaces entries that the WAL lacks, or has in other terms.
     let is_logged =
         |snapshot: &wal::SnapshotRecord| terms.get(snapshot.index as usize) == Some(&snapshot.term);
     let is_whole = !has_gap && terms.len() as u64 > committed && snapshots.iter().all(is_logged);

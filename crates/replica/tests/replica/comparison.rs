@@ -1,10 +1,11 @@
 //! The verdicts of comparisons, and what a member makes of them. Member 1 is the local one, members
 //! 1 to 3 vote, and member 4 is a learner.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use backend::Backend;
-use cluster::{Cluster, Contact, Member};
+use cluster::{Cluster, Contact, Member, PeerRelease, Version};
 use mvcc::{CompactionProgress, KvHash, Store};
 use platform::MemDisk;
 use replica::comparison::{
@@ -167,9 +168,10 @@ fn drive(
 ) -> Vec<Plan> {
     let cluster = &cluster();
     let reader = &database.store.reader();
+    let releases = &BTreeMap::new();
     let mut plans = Vec::new();
     for uptime in seconds.map(Duration::from_secs) {
-        let view = LocalView { uptime, cluster, connected: 3, reader, database_bytes };
+        let view = LocalView { uptime, cluster, releases, connected: 3, reader, database_bytes };
         if let Some(purpose) = comparator.poll(view) {
             let plan = comparator.plan(purpose, view);
             let comparison = comparison(peers);
@@ -233,4 +235,23 @@ fn a_large_database_is_hashed_rarely_and_never_by_etcd() {
     }
     let computed = plans.iter().filter(|plan| !plan.asks_etcd).count();
     assert_eq!((computed, plans.len() - computed), (6, 287));
+}
+
+#[test]
+fn a_member_among_those_of_etcd_stops_retrying() {
+    let database = Database::new();
+    let cluster = &cluster();
+    let reader = &database.store.reader();
+    let releases = &[2, 3].map(|id| (id, PeerRelease::Other(Version::CLUSTER_MIN))).into();
+    let mut comparator = Comparator::new(Standing::Unverified);
+    let mut comparisons = 0;
+    for uptime in (0..3600).map(Duration::from_secs) {
+        let database_bytes = LARGE_BYTES;
+        let view = LocalView { uptime, cluster, releases, connected: 3, reader, database_bytes };
+        if let Some(purpose) = comparator.poll(view) {
+            comparator.finish(purpose, Some(&comparison(&[(4, 7)])), view);
+            comparisons += 1;
+        }
+    }
+    assert_eq!((comparisons, comparator.standing()), (3, Standing::Sound));
 }

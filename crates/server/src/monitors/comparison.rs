@@ -73,6 +73,7 @@ impl Task {
         let view = LocalView {
             uptime: self.started_at.elapsed(),
             cluster: &state.cluster(),
+            releases: &state.peer_releases().known(),
             connected,
             reader: &self.requests.reader(),
             database_bytes: state.db_size_in_use.load(Ordering::Relaxed).unsigned_abs(),

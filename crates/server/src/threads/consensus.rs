@@ -333,7 +333,9 @@ impl<C: Clock> Consensus<C> {
     /// Promotes a learner that has caught up, in the same way as on a client's request.
     fn promote_learner(&mut self) {
         let Some(promoter) = &mut self.promoter else { return };
-        let may_vote = |id| self.peers.requests.is_ordinary(id);
+        let requests = &self.peers.requests;
+        let may_vote =
+            |id| requests.is_ordinary(id) && !requests.findings.dissenters.lock().contains(&id);
         let Some(id) = promoter.tick(&self.replica, &self.state.cluster(), may_vote) else {
             return;
         };
