@@ -199,6 +199,14 @@ pub enum HealRejection {
          --initial-advertise-peer-urls of its own, and add it with `etcdctl member add`"
     )]
     Running(String),
+    /// Its WAL is missing, and may be intact in another directory. That of its last run is given if
+    /// it is known.
+    #[error(
+        "this member's WAL is missing, but may be intact in {}. Start it with the --wal-dir of its last run, or without one if it \
+         had none. If the WAL is lost for good, move the data directory away, and start the member again",
+        .0.as_deref().unwrap_or("another directory")
+    )]
+    WalElsewhere(Option<String>),
     /// There is no member to get the data from.
     #[error("{}", alone(&MemberWords::default()))]
     Alone,

@@ -38,6 +38,8 @@ pub enum Loss {
     Corruption,
     /// The leader refers to entries that its WAL does not have, or its WAL is of another history.
     Entries,
+    /// It has started without data, and a peer has [seen it run](replica::identity).
+    Identity,
     /// The cluster has replaced it by a successor, whose data is no longer there.
     Membership,
 }
@@ -47,6 +49,7 @@ impl Loss {
         journal.stage = match self {
             Self::Corruption => Stage::Corrupted,
             Self::Entries => Stage::Lost,
+            Self::Identity => Stage::Emptied,
             Self::Membership => Stage::Removed,
         };
         reason.clone_into(&mut journal.meta.reason);
@@ -112,6 +115,31 @@ impl<D: Disk> HealFiles<D> {
     pub(crate) fn save(&self, journal: &Journal) -> io::Result<()> {
         self.0.make_dir(&self.0.member_dir())?;
         self.0.replace(StateFile::Journal, journal.encode().as_bytes())
+    }
+
+    /// Where the WAL is, in a form that stays the same if the data directory is moved.
+    pub(crate) fn wal_location(&self) -> String {
+        let DataDir { path, wal_dir, .. } = &self.0;
+        wal_dir.strip_prefix(path).unwrap_or(wal_dir).components().as_path().display().to_string()
+    }
+
+    /// Whether the WAL is missing, and nothing shows that it was where the flags expect it.
+    pub(crate) fn may_have_wal_elsewhere(
+        &self,
+        journal: &Journal,
+        has_data: bool,
+    ) -> io::Result<bool> {
+        let DataDir { disk, wal_dir, .. } = &self.0;
+        if self.0.has_wal().map_err(io::Error::other)? {
+            return Ok(false);
+        }
+        Ok(match (&journal.meta.wal_dir, journal.stage) {
+            (Some(last), _) => *last != self.wal_location(),
+            // The member itself has begun to move its files away.
+            (None, Stage::Replacing { .. } | Stage::DiscardingBackup { .. }) => false,
+            (None, _) if journal.meta.is_provisional || !has_data => false,
+            (None, _) => *wal_dir != self.0.default_wal_dir() || !disk.exists(wal_dir)?,
+        })
     }
 
     /// Whether the database was deleted. A running member would go on writing to an unlinked file.

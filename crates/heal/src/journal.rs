@@ -23,6 +23,8 @@ pub(crate) enum Stage {
     /// Its WAL lacks entries that it has acknowledged. It votes under its ID again only if it
     /// cannot be replaced.
     Lost,
+    /// A peer has seen its ID run before its present data began. It never votes under that ID.
+    Emptied,
     /// The cluster has removed its ID: for a successor, or as [`JournalMeta::removed_in`] says.
     Removed,
     /// It is isolated from members with a different history, and starts again when they are gone.
@@ -75,6 +77,9 @@ pub(crate) struct JournalMeta {
     /// an operator removed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) removed_in: Option<String>,
+    /// Where its WAL was when it last ran; relative to the data directory if it was in there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) wal_dir: Option<String>,
     pub(crate) repairs: Repairs,
     /// How many copies of a database it has taken since a hash check last found no corruption.
     pub(crate) copies: u32,
@@ -96,6 +101,7 @@ impl Journal {
             Stage::Corrupted => "damaged".to_owned(),
             Stage::Resuming => "resuming".to_owned(),
             Stage::Lost => "lost".to_owned(),
+            Stage::Emptied => "emptied".to_owned(),
             Stage::Removed => "removed".to_owned(),
             Stage::Isolated => "foreign".to_owned(),
             Stage::DiscardingBackup { id } => format!("yielding {id:x}"),
@@ -125,6 +131,7 @@ impl Journal {
             ["damaged"] => Stage::Corrupted,
             ["resuming"] => Stage::Resuming,
             ["lost"] => Stage::Lost,
+            ["emptied"] => Stage::Emptied,
             ["removed"] => Stage::Removed,
             ["foreign"] => Stage::Isolated,
             ["yielding", id] => Stage::DiscardingBackup { id: hex(id)? },

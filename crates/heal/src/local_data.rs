@@ -8,6 +8,7 @@ use platform::Disk;
 use raft::EntryId;
 use replica::boot::check_all_pages;
 use replica::data_dir::DataDir;
+use replica::founding;
 use replica::survey::{Survey, WalContents};
 
 use crate::History;
@@ -70,6 +71,13 @@ impl LocalData {
     /// Whether all that the member holds is a restored backup.
     pub(crate) fn is_restored(&self) -> bool {
         self.history.is_restored() && self.wal.as_ref().is_none_or(|wal| wal.last_term <= 1)
+    }
+
+    /// Whether the member holds nothing but the entries with which it has bootstrapped.
+    pub(crate) fn is_blank(&self) -> bool {
+        let is_blank = |wal: &IntactWal| wal.last_term <= founding::TERM && wal.snapshot.index == 0;
+        // A member that joins has no entries, and so no intact WAL.
+        self.revision == 1 && self.wal.as_ref().map_or(self.history.last_index() == 0, is_blank)
     }
 
     fn intact_wal(&self, wal: &WalContents) -> Option<IntactWal> {

@@ -18,9 +18,9 @@ use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use replica::boot::{self, ForceFlag, Start};
+use replica::identity::may_have_run;
 use replica::survey::{Locked, Refusal};
 
-use self::first_start::may_have_run;
 pub use self::join::Join;
 use self::repair::Repair;
 use crate::journal::{Journal, JournalMeta, Stage};
@@ -150,6 +150,8 @@ pub struct StartupRecovery<D> {
     was_ahead: bool,
     /// Whether the member starts on its corrupted data if it cannot be replaced.
     may_resume: bool,
+    /// Whether the WAL may be missing only because of a wrong `--wal-dir`.
+    is_wal_in_doubt: bool,
     /// Whether the member was missing from the member list, so that the peers must be queried for
     /// reservations.
     is_unlisted: bool,
@@ -222,6 +224,10 @@ impl<D: Disk> StartupRecovery<D> {
         if journal.cluster_id == 0 || succeeds(wal_cluster_id, journal.cluster_id) {
             journal.cluster_id = wal_cluster_id;
         }
+        if journal.stage == Stage::Emptied {
+            local_data.take_if(|data| data.is_blank());
+        }
+        let is_wal_in_doubt = files.may_have_wal_elsewhere(&journal, local_data.is_some())?;
         let unverified_copy = if journal.meta.is_provisional { local_data.take() } else { None };
         let file = locked.database().ok().flatten();
         let has_wal = local_data.as_ref().is_some_and(|data| data.wal.is_some());
@@ -237,6 +243,7 @@ impl<D: Disk> StartupRecovery<D> {
             local_data,
             unverified_copy,
             may_resume,
+            is_wal_in_doubt,
             is_unlisted: false,
             no_quorum_since: None,
             learned_urls: BTreeSet::new(),
@@ -326,6 +333,10 @@ impl<D: Disk> StartupRecovery<D> {
     /// # Errors
     /// If the disk fails.
     pub fn step(&mut self, round: &Round) -> io::Result<Step> {
+        if self.is_wal_in_doubt {
+            let last_wal_dir = self.journal.meta.wal_dir.clone();
+            return Ok(Step::Refuse(HealRejection::WalElsewhere(last_wal_dir)));
+        }
         if self.must_stay_removed() {
             return Ok(Step::Refuse(HealRejection::Removed));
         }

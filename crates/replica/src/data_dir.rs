@@ -134,6 +134,28 @@ impl<D: Disk> DataDir<D> {
         wal::exists(&self.disk, &self.wal_dir)
     }
 
+    /// The data directory of which this one is a part, if this one has no data of its own.
+    pub fn enclosing(&self) -> Option<PathBuf> {
+        let has_database = |dir: &Path| self.disk.exists(&dir.join("snap/db")).unwrap_or(false);
+        let has_wal = |dir: &Path| wal::exists(&self.disk, &dir.join("wal")).unwrap_or(false);
+        if has_database(&self.member_dir()) {
+            return None;
+        }
+        // The directory itself may be a link or a mount, and have any name.
+        let mut member_dirs = self.path.ancestors().filter(|dir| {
+            if dir.ends_with(MEMBER) {
+                has_database(dir) || has_wal(dir)
+            } else {
+                *dir == self.path && has_database(dir)
+            }
+        });
+        let member_dir = member_dirs.next()?;
+        let parent = member_dir
+            .parent()
+            .filter(|parent| member_dir.ends_with(MEMBER) && *parent != Path::new(""));
+        Some(parent.map_or_else(|| member_dir.join(".."), Path::to_owned))
+    }
+
     /// Whether a state file exists. A data directory that cannot be examined fails later during
     /// startup, with etcd's error.
     pub fn has(&self, file: StateFile) -> bool {

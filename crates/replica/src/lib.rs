@@ -24,6 +24,7 @@ mod forwarded;
 pub mod founding;
 pub mod handshake;
 mod held_appends;
+pub mod identity;
 pub mod index_cache;
 mod install;
 pub mod invariants;

@@ -110,6 +110,20 @@ pub enum Event {
         /// What became of the probe.
         outcome: ProbeOutcome,
     },
+    /// A member of this cluster has connected, which this one may not know.
+    Called {
+        /// Its ID.
+        peer: u64,
+        /// The peer URLs that it has named.
+        urls: Vec<String>,
+    },
+    /// The result of an [`Effect::QueryMembers`].
+    MembersQueried {
+        /// The member that was queried.
+        peer: u64,
+        /// Its response; `None` if the query has failed.
+        member_list: Option<Box<cluster::Cluster>>,
+    },
     /// The snapshot of an [`Effect::SendSnapshot`] was sent, or sending it has failed.
     SnapshotSent {
         /// The receiver.
@@ -163,6 +177,20 @@ pub enum Effect {
     Install(raft::Snapshot),
     /// The member must stop, for this reason.
     Fatal(raft::Error),
+    /// Request the member list of another member. [`Event::MembersQueried`] must follow.
+    QueryMembers {
+        /// Its ID.
+        peer: u64,
+        /// Its peer URLs, besides those in this member's list.
+        urls: Vec<String>,
+    },
+    /// The member must stop, because it has [lost the data](crate::identity) of an earlier run.
+    IdentityLost {
+        /// The member that has seen that run.
+        witness: u64,
+        /// Its peer URLs, besides those in this member's list.
+        urls: Vec<String>,
+    },
     /// These reads may be served: everything that was committed when they arrived is applied.
     ReadReady(Vec<u64>),
     /// Responses to [`Event::Lease`], with their tokens.

@@ -3,6 +3,7 @@
 mod back_pressure;
 mod black_holes;
 mod catch_up;
+mod identity;
 mod leadership;
 mod leases;
 mod log;
@@ -27,6 +28,7 @@ use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
 use crate::held_appends::HeldAppends;
+use crate::identity::IdentityCheck;
 use crate::leases::Leases;
 use crate::links::Links;
 use crate::log_cache::LogCache;
@@ -60,6 +62,8 @@ const PEER_TERM_MAX: u64 = wal::TERM_MAX / 2;
 pub struct Replica {
     node: RawNode<LogCache>,
     options: Options,
+    /// Set while the member cannot rule out that it has lost its data.
+    identity: Option<Box<IdentityCheck>>,
     /// Proposals that Raft has not accepted yet, because there is no leader, too much is
     /// uncommitted, or the backlog is full.
     pending_proposals: VecDeque<Proposal>,
@@ -206,6 +210,7 @@ impl Replica {
     pub fn handle(&mut self, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::Tick => {
+                self.tick_identity_check(out);
                 self.handle_tick();
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
                 self.probe_overdue(out);
@@ -236,6 +241,9 @@ impl Replica {
             }
             Event::Peer(message) if message.term > PEER_TERM_MAX => {}
             Event::Peer(mut message) => {
+                if !self.identity_admits(&message, out) {
+                    return;
+                }
                 if !self.exited_peers.is_empty()
                     && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
                 {
@@ -277,6 +285,16 @@ impl Replica {
                 self.handle_peer_exit(id);
             }
             Event::Probed { to, outcome } => self.handle_probed(to, outcome, out),
+            Event::Called { peer, urls } => {
+                if let Some(check) = &mut self.identity {
+                    check.record_call(peer, urls, out);
+                }
+            }
+            Event::MembersQueried { peer, member_list } => {
+                if let Some(check) = &mut self.identity {
+                    check.record_answer(peer, member_list.as_deref(), out);
+                }
+            }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::DatabaseSize(bytes) => self.receivers.set_database_bytes(bytes),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
@@ -338,6 +356,7 @@ impl Replica {
 
     /// Returns the effects of all events since the last call.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
+        self.advance_identity_check(out);
         if !self.held_appends.is_idle() {
             self.release_appends(out);
         }

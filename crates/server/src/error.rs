@@ -73,6 +73,14 @@ pub enum LaunchError {
     /// The member with this ID has run before, but its data directory is empty.
     #[error("member {0:x} has already been bootstrapped")]
     AlreadyBootstrapped(u64),
+    /// The data directory is a part of another one, whose data the member would not find.
+    #[error("{} has no data of its own, and is inside the data directory {}", dir.display(), outer.display())]
+    NestedDataDir {
+        /// `--data-dir`.
+        dir: PathBuf,
+        /// The directory around it.
+        outer: PathBuf,
+    },
     /// The member can't find or join its cluster for another reason.
     #[error("{0}")]
     Join(String),

@@ -129,6 +129,10 @@ impl Member {
         config.check_join(&options.extra_settings)?;
         let apply_settings = options::apply_settings(&config, &options.extra_settings)?;
         Config::check_standby(&options.extra_settings)?;
+        // DIFF(etcd): etcd starts without data there.
+        if let Some(outer) = config.files().enclosing() {
+            return Err(LaunchError::NestedDataDir { dir: config.data_dir(), outer }.into());
+        }
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let startup_pipes = StartupPipes::find(&config);

@@ -1,5 +1,6 @@
 //! Peer communication other than Raft messages.
 
+pub(crate) mod emptied;
 pub(crate) mod forwarder;
 mod handler;
 pub(crate) mod hedging;

@@ -402,7 +402,11 @@ impl World {
             Output::CommandResponse(backups::TOKEN, _) => self.nodes[node].backup = None,
             Output::CommandResponse(_, apply::Answer::DiskFull) => {}
             Output::CommandResponse(token, _) => self.handle_flushed(node, token),
-            Output::Send(_) | Output::SendSnapshot(..) | Output::Probe(_) | Output::Removed => {}
+            Output::Send(_)
+            | Output::SendSnapshot(..)
+            | Output::Probe(_)
+            | Output::QueryMembers(_)
+            | Output::Removed => {}
         }
     }
 

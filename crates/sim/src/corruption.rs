@@ -73,15 +73,19 @@ impl World {
         false
     }
 
-    /// Wipes the disk of a member, on the same condition as [`World::corrupt_disk`].
+    /// Wipes the disk of a member, on the same condition as [`World::corrupt_disk`]. It restarts
+    /// with its usual flags if the others can recognize it, and is replaced at once otherwise.
     pub fn wipe(&mut self, node: usize) -> bool {
         if !self.can_tolerate_loss(node) {
             return false;
         }
         self.kill(node);
+        let restarts = self.is_known_to_all(node);
         self.nodes[node].is_corrupted = true;
-        // If it started with an empty disk and its old ID, it would have forgotten its votes.
-        self.abandon_member(node);
+        match restarts {
+            true => self.restart_emptied(node),
+            false => self.abandon_member(node),
+        }
         true
     }
 

@@ -73,7 +73,7 @@ pub fn missing_events(
         Options { has_operator_errors: true, .. } => operator_errors::EVENTS.into(),
         Options { is_long: true, .. } => kinds
             .chain(DATA_LOSS_EVENTS)
-            .chain([MEMBER_REPLACED_EVENT])
+            .chain([MEMBER_REPLACED_EVENT, crate::identity::REFUSAL_EVENT])
             .chain(NON_FAULT_EVENTS)
             .collect(),
         _ => [

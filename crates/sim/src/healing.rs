@@ -259,6 +259,7 @@ impl World {
         match exit {
             Exit::Disk(reason) => files.record_loss(Loss::Corruption, reason).is_ok(),
             Exit::Fatal(reason) => files.record_loss(Loss::Entries, reason).is_ok(),
+            Exit::IdentityLost => files.record_loss(Loss::Identity, "it has run before").is_ok(),
             Exit::Panic(_) => true,
             Exit::Refused(_) | Exit::Rejected(_) => false,
             Exit::Removed => self.nodes[node].monitor().is_some_and(|(monitor, process)| {

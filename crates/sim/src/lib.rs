@@ -31,6 +31,7 @@ pub mod fault_pairs;
 pub mod features;
 pub mod healing;
 pub mod housekeeping;
+mod identity;
 pub mod mask;
 pub mod membership;
 pub mod nemesis;

@@ -330,6 +330,7 @@ impl Plan {
                 election_ticks: *rng.pick(&[10, 10, 5]),
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),
                 pre_vote: !rng.chance(150_000),
+                checks_identity: true,
                 max_learners: 1,
                 pinned_version: None,
                 space: None,

@@ -63,6 +63,8 @@ pub enum Output {
     SendSnapshot(Message, Bytes),
     /// An MTU probe of the link to the member with this ID.
     Probe(u64),
+    /// A request for the member list of the member with this ID.
+    QueryMembers(u64),
     /// The response to a proposal.
     Reply(Reply),
     /// A proposal that was rejected.
@@ -92,6 +94,8 @@ pub enum Exit {
     Removed,
     /// Raft has reported that it can't go on.
     Fatal(String),
+    /// Another member has seen its ID run with data that is gone.
+    IdentityLost,
     /// Its code has panicked.
     Panic(String),
     /// It does not start on these files, although they are intact.

@@ -46,6 +46,8 @@ pub enum Action {
     Deliver { from: usize, to: usize, envelope: Box<Envelope> },
     /// A member learns what became of its MTU probe.
     Probed { node: usize, incarnation: u64, to: u64, outcome: ProbeOutcome },
+    /// A member's request for the member list of `peer` ends.
+    MembersQueried { node: usize, incarnation: u64, peer: u64, member_list: Option<Box<Cluster>> },
     /// The transfer of a snapshot ends, unless it was broken off before.
     TransferDone(u64),
     /// A member's RPC layer handles the oldest of the outputs in flight to it.
@@ -325,6 +327,7 @@ impl World {
         | Action::Boot(node)
         | Action::Compare { node, .. }
         | Action::Heal { node, .. }
+        | Action::MembersQueried { node, .. }
         | Action::Standby { node, .. }
         | Action::ProbeResponse { node, .. } = action
         {
@@ -337,6 +340,9 @@ impl World {
             Action::Deliver { from, to, envelope } => self.deliver(from, to, envelope),
             Action::Probed { node, incarnation, to, outcome } => {
                 self.finish_probe(node, incarnation, to, outcome)
+            }
+            Action::MembersQueried { node, incarnation, peer, member_list } => {
+                self.finish_members_query(node, incarnation, peer, member_list)
             }
             Action::TransferDone(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_while_clients_run(),

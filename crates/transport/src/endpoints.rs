@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use crate::event::{
-    AWAITS_REDUNDANCY_HEADER, Caller, DATA_HEADER, HashKv, LeaseRefusal, MAX_LEARNERS_HEADER,
-    Request, STANDBY_HEADER, SUCCESSOR_HEADER,
+    AWAITS_REDUNDANCY_HEADER, Caller, DATA_HEADER, HashKv, LOST_DATA_HEADER, LeaseRefusal,
+    MAX_LEARNERS_HEADER, Request, STANDBY_HEADER, SUCCESSOR_HEADER,
 };
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
@@ -83,9 +83,13 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
     response
 }
 
-pub(crate) async fn members(shared: &Shared, method: &Method) -> HttpResponse {
+pub(crate) async fn members(shared: &Shared, method: &Method, headers: &HeaderMap) -> HttpResponse {
     if method != Method::GET {
         return wrong_method(Some("GET"));
+    }
+    let emptied = headers.get(LOST_DATA_HEADER).and_then(|id| id.to_str().ok());
+    if let Some(id) = emptied.and_then(headers::parse_id) {
+        shared.owner.member_lost_data(id);
     }
     let members = query_owner(shared, |reply| Request::Members { reply }).await;
     let mut response = into_response(members.map(|members| json(members + "\n")));

@@ -76,6 +76,13 @@ pub trait Owner: Send + Sync + 'static {
         true
     }
 
+    /// Called when a member of this cluster, which is not known to be removed, requests a stream or
+    /// posts a message. `peer_urls` are its own.
+    fn called(&self, _from: u64, _peer_urls: Vec<String>) {}
+
+    /// Called when a request says with [`LOST_DATA_HEADER`] that the member `id` has lost its data.
+    fn member_lost_data(&self, _id: u64) {}
+
     /// Takes the handshake metadata ([`Owner::introduction`]) of a member whose snapshot begins to
     /// arrive. It is empty if the member has none.
     fn expect_snapshot(&self, _handshake_metadata: &[u8]) {}
@@ -152,6 +159,9 @@ pub const DATA_HEADER: &str = "x-quorate-data";
 pub const STANDBY_HEADER: &str = "x-quorate-standby";
 /// The header of `/members` that has [`Owner::successor`], in hexadecimal.
 pub const SUCCESSOR_HEADER: &str = "x-quorate-successor";
+/// The header of a request for `/members` with the ID of its sender, in hexadecimal, if that has
+/// lost its data and refuses to run.
+pub const LOST_DATA_HEADER: &str = "x-quorate-lost-data";
 
 /// The other side of a connection to the peer port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

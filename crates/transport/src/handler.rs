@@ -197,7 +197,7 @@ async fn handle_request(
         }
         PeerEndpoint::Probe => content(TEXT, probe::response_body(Timestamp::now())),
         PeerEndpoint::Version => endpoints::version(shared, method).await,
-        PeerEndpoint::Members => endpoints::members(shared, method).await,
+        PeerEndpoint::Members => endpoints::members(shared, method, &head.headers).await,
         PeerEndpoint::Promote => {
             endpoints::promote(shared, method, path_suffix, head.headers.get(AUTHORIZATION), caller)
                 .await

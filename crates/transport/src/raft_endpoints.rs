@@ -49,6 +49,9 @@ fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, ErrorResp
     };
     if let Some(urls) = headers::peer_urls(headers) {
         shared.add_remote(id, &urls);
+        if !shared.is_removed(id) {
+            shared.owner.called(id, urls);
+        }
     }
     Ok(handshake_metadata)
 }
@@ -216,6 +219,7 @@ fn find_stream(
         );
         return Err(boxed_error(StatusCode::GONE, "removed member"));
     }
+    shared.owner.called(id, headers::peer_urls(headers).unwrap_or_default());
     let Some(peer) = shared.peer(id) else {
         // The member may have been added by an entry that this one has not applied yet.
         if let Some(urls) = headers::peer_urls(headers) {

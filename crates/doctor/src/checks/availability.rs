@@ -8,6 +8,9 @@ use crate::state::{Failure, Member, Observation};
 const FD_WARNING_PERCENT: i64 = 80;
 const FD_CRITICAL_PERCENT: i64 = 95;
 
+/// Has a series for each peer that has refused to run without its data. etcd has no such metric.
+const LOST_DATA_METRIC: &str = "etcd_server_peer_lost_data";
+
 const LOST_QUORUM_REMEDY: [&str; 2] = [
     "# Start the stopped members with their data directories, or repair the network between the peer URLs.",
     "# Only if a majority is lost for good, follow docs/tasks/lost-quorum.md. A surviving member may have writes that a snapshot lacks.",
@@ -35,9 +38,10 @@ pub(super) fn reachability(cluster: &Cluster<'_>, results: &mut CheckResults) {
                     member.name()
                 )],
             ),
-            (None, Err(failure)) if !failure.is_denied => {
-                unreachable_member(cluster, member, failure, results)
-            }
+            (None, Err(failure)) if !failure.is_denied => match witness_of_loss(cluster, member) {
+                Some(witness) => emptied_member(cluster, member, witness, results),
+                None => unreachable_member(cluster, member, failure, results),
+            },
             (None, _) => {}
         }
     }
@@ -73,6 +77,38 @@ fn unreachable_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
             "# Check --endpoints, --cacert, --cert and --key, any proxy that is named above, and that the members run.",
             "# After a restart, etcd answers only once a majority of the members runs.",
             "# Members that are far apart also need an --election-timeout of ten round trips, in milliseconds.",
+        ],
+    );
+}
+
+/// A member that `member` has told of the loss of its data.
+fn witness_of_loss<'a>(cluster: &Cluster<'a>, member: &Member) -> Option<Node<'a>> {
+    let id = format!("{:x}", member.entry.id);
+    cluster.reachable.iter().copied().find(|node| {
+        let metrics = node.last.metrics.iter();
+        metrics.flat_map(|metrics| metrics.texts(LOST_DATA_METRIC, "To")).any(|peer| peer == id)
+    })
+}
+
+fn emptied_member(
+    cluster: &Cluster<'_>,
+    member: &Member,
+    witness: Node<'_>,
+    results: &mut CheckResults,
+) {
+    let name = member.name();
+    let id = member.entry.id;
+    results.add_finding(
+        Warning,
+        format!("{name} has lost its data, and does not answer"),
+        [
+            format!("member {id:x} has told {} that it refuses to run without its data", witness.name()),
+            failure_tolerance(cluster),
+        ],
+        [
+            format!("# If its data directory is elsewhere or not mounted, start {name} on that. Otherwise remove it, which needs a quorum:"),
+            format!("#   etcdctl member remove {id:x}"),
+            "# Then add it again with an empty data directory, as in docs/tasks/replace-member.md.".to_owned(),
         ],
     );
 }

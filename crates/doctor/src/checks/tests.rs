@@ -446,6 +446,17 @@ fn finding_about(state: &ClusterState, summary: &str) -> crate::Finding {
 }
 
 #[test]
+fn a_member_that_has_announced_the_loss_of_its_data_is_named() {
+    let mut state = with_third_member(|observation| {
+        observation.last.metrics = parse_metrics("etcd_server_peer_lost_data{To=\"2\"} 1\n");
+    });
+    assert!(findings_of(&state).is_empty(), "a copy of a running member was refused");
+    member(&mut state, 2).observation = Err(Failure::new("connection refused"));
+    let finding = finding_about(&state, "m2 has lost its data");
+    assert!(finding.remedy.contains("etcdctl member remove 2"), "{finding:?}");
+}
+
+#[test]
 fn a_member_that_is_down_is_reported_with_the_failures_that_remain() {
     for (letters, expected) in [
         ("vvV", "can bear no more failures"),

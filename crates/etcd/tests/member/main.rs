@@ -14,6 +14,7 @@ mod discovery;
 mod disk;
 mod downgrade;
 mod embedded;
+mod emptied;
 mod failpoints;
 mod healing;
 mod healing_operator_errors;

@@ -79,13 +79,8 @@ fn a_wiped_member_rejoining_with_its_old_id_exits_and_the_others_continue() {
     }
     drop(cluster.take(lost).kill());
     fs::remove_dir_all(cluster.data(lost)).expect("a disk that is lost");
-    let end = match cluster.launch(lost, 3, "existing").run() {
-        Outcome::Ended(end) => end,
-        Outcome::Serving(server) => server.wait(),
-    };
-    assert_ne!(end.code(), 0);
-    let text = "Was the raft log corrupted, truncated, or lost?";
-    assert!(end.log().contains(text), "{}", end.log());
+    let end = cluster.launch(lost, 3, "existing").end();
+    assert!(refused(&end).contains("has already been bootstrapped"), "{}", end.log());
     for other in cluster.running() {
         cluster.put(other, &format!("without {other}"));
     }
@@ -236,13 +231,8 @@ fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
     let launch = cluster.launch(duplicated, 3, "new").flags(&elsewhere);
     let expected = format!("member {id:x} has already been bootstrapped");
     assert_eq!(refused(&launch.end()), expected);
-    let end = match cluster.launch(duplicated, 3, "existing").flags(&elsewhere).run() {
-        Outcome::Ended(end) => end,
-        Outcome::Serving(server) => server.wait(),
-    };
-    assert_ne!(end.code(), 0);
-    let text = "Was the raft log corrupted, truncated, or lost?";
-    assert!(end.log().contains(text), "{}", end.log());
+    let launch = cluster.launch(duplicated, 3, "existing").flags(&elsewhere);
+    assert_eq!(refused(&launch.end()), expected);
     for number in 0..3 {
         cluster.put(number, &format!("k{number}"));
     }

@@ -42,9 +42,11 @@ pub(super) struct JournalKeeper<D> {
 impl<D: Disk> JournalKeeper<D> {
     pub(super) fn load(files: HealFiles<D>) -> io::Result<Self> {
         let stored = files.load()?;
+        let mut desired = stored.clone();
+        desired.meta.wal_dir = Some(files.wal_location());
         Ok(Self {
             files,
-            desired: stored.clone(),
+            desired,
             may_claim_origin: stored.meta.has_known_origin,
             stored,
             error: None,

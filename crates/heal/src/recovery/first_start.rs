@@ -5,7 +5,7 @@ use std::io;
 use cluster::{Cluster, Member};
 use known_bugs::known_bug;
 use platform::Disk;
-use replica::MemberType;
+use replica::identity::may_have_run;
 
 use super::{Answer, Round, Start, StartupRecovery, Step};
 use crate::Blocker;
@@ -83,12 +83,4 @@ impl<D: Disk> StartupRecovery<D> {
             },
         )
     }
-}
-
-/// Whether a member may have voted or stored entries, which it does before it publishes its URLs.
-/// So this holds for every initial member once any member has served, and for a successor, which
-/// starts as soon as it is added. A member that an operator has added has no name until it has run.
-pub(super) fn may_have_run(member: &Member, cluster: &Cluster) -> bool {
-    let has_served = cluster.members().any(Member::is_published);
-    (member.is_started() && has_served) || MemberType::from_id(member.id).is_some()
 }

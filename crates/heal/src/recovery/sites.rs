@@ -12,8 +12,8 @@ use cluster::{Cluster, Member};
 use known_bugs::known_bug;
 use platform::Disk;
 use replica::MemberType;
+use replica::identity::may_have_run;
 
-use super::first_start::may_have_run;
 use super::join::initial_members;
 use super::{Answer, Round, StartupRecovery};
 use crate::Blocker;

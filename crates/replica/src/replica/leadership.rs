@@ -61,7 +61,10 @@ impl Replica {
     /// Whether this member should start an election. With a stalled disk its own vote would be
     /// late, and behind a black hole it could not commit.
     pub(super) fn may_campaign(&self) -> bool {
-        !self.yields_election() && !self.is_disk_stalled() && !self.abstains()
+        !self.yields_election()
+            && !self.is_disk_stalled()
+            && !self.abstains()
+            && self.identity_allows_campaign()
     }
 
     /// Whether the other members have committed entries without this leader's disk, and so can
@@ -136,7 +139,7 @@ impl Replica {
         let is_only_voter = voters(&self.node).map(|(id, _)| id).eq([status.id]);
         let is_idle = status.soft_state.lead == 0
             && status.soft_state.raft_state == raft::StateType::Follower;
-        if is_only_voter && is_idle {
+        if is_only_voter && is_idle && self.identity_allows_campaign() {
             let _ = self.node.campaign();
         }
     }

@@ -27,6 +27,9 @@ pub(super) struct LeaderAck {
 impl Replica {
     pub(super) fn handle_persisted(&mut self, responses: Vec<Message>, out: &mut Vec<Effect>) {
         self.wal_writes.end(responses.len());
+        if let Some(check) = &mut self.identity {
+            check.record_persisted(&responses);
+        }
         for response in responses {
             if response.to != self.options.id {
                 out.push(Effect::Send(response));
@@ -69,6 +72,9 @@ impl Replica {
             out.push(Effect::InDoubt(self.forwarded.clear()));
         }
         self.node.storage_mut().append(&message.entries);
+        if let Some(check) = &mut self.identity {
+            check.record_appended(&message.entries);
+        }
         if let Some(leases) = &mut self.leases {
             leases.handle_appended(&message.entries);
         }

@@ -165,7 +165,7 @@ impl Replica {
     /// Passes the oldest waiting proposals to the leader. If that is this member, Raft accepts all
     /// or none; in the latter case they are tried again.
     pub(super) fn propose_pending(&mut self, count: usize, out: &mut Vec<Effect>) {
-        if count == 0 || self.leadership.leader.is_none() {
+        if count == 0 || self.leadership.leader.is_none() || !self.identity_allows_proposals() {
             return;
         }
         // An event since the last flush may have changed the term, so only Raft knows its leader.

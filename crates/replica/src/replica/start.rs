@@ -212,6 +212,7 @@ impl Replica {
             links: Links::new(options.election_ticks),
             abdication: None,
             options,
+            identity: None,
             node,
             pending_proposals: VecDeque::new(),
             pending_conf_changes: VecDeque::new(),

@@ -6,6 +6,7 @@ mod comparison;
 mod directories;
 mod etcd_states;
 mod history;
+mod identity;
 mod index_cache;
 mod invariants;
 mod members;

@@ -156,6 +156,9 @@ impl Member {
                 panic!("no script forwards a request with an id: {ids:?}")
             }
             Effect::ResumeAppends(_) | Effect::DiscardAppends(_) => panic!("no script has streams"),
+            Effect::QueryMembers { .. } | Effect::IdentityLost { .. } => {
+                panic!("no script checks its identity")
+            }
             Effect::LeaseAnswers(_) | Effect::LeasesDue(_) => panic!("no script has leases"),
             Effect::LeaderChanged { term, leader, is_leader } => {
                 let _ = write!(text, "role term={term} leader={leader} is_leader={is_leader}");

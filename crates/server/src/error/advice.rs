@@ -33,7 +33,7 @@ fn cluster_unreachable(MemberWords { other_peer, .. }: &MemberWords) -> String {
 
 fn already_bootstrapped(MemberWords { id, peer_urls, name, .. }: &MemberWords) -> String {
     format!(
-        "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove {id}`, `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with --initial-cluster-state=existing, then `etcdctl member promote {id}` unless it is a standby"
+        "the member {name} has run before, and its data is gone. Correct --data-dir and --wal-dir, or mount their volumes, if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove {id}`, `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote {id}` unless it is a standby"
     )
 }
 
@@ -135,6 +135,12 @@ fn launch_advice(error: &LaunchError, words: &MemberWords) -> String {
         E::OtherMembers(_) => return membership_mismatch(words),
         E::ClusterUnreachable(_) => return cluster_unreachable(words),
         E::AlreadyBootstrapped(_) => return already_bootstrapped(words),
+        E::NestedDataDir { outer, .. } => {
+            return format!(
+                "--data-dir names the directory that contains `member`: start with `--data-dir {}`. A new member needs a directory outside of it",
+                shell::path(outer)
+            );
+        }
         E::TooManyLearners => TOO_MANY_LEARNERS,
         E::Join(_) => {
             "follow the steps in the error, or in the log line before it. If other members run, `etcdctl member list -w table` shows the names and peer URLs that they expect"

@@ -87,13 +87,6 @@ pub(super) fn admit(
         Some(start_mode) => return Ok(start_mode),
         None => {}
     }
-    if resumed_mode.is_none()
-        && files.has_wal().is_ok_and(|has_wal| !has_wal)
-        && let Err(error) = locked.survey().verdict()
-    {
-        let advice = "if this member has a --wal-dir, check the flag and its volume";
-        warn!(%error, advice, "self-heal: the WAL is missing");
-    }
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
     let _probes = if extra_settings.join() { Some(ProbePort::open(config)?) } else { None };

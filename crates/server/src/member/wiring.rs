@@ -264,12 +264,9 @@ impl Disks {
         let guarded_disk = || Layered::new(SystemDisk::default(), guard.clone());
         let wal = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));
-        // A standby that has lost its directory may have left this cluster in a failover.
-        let reject_rejoin = options.extra_settings.standby();
         let options = options::boot(config, options);
         let tls = &security.peers;
-        let loaded =
-            data_dir::load(&wal, &backend, config, &options, reject_rejoin, tls, start_mode)?;
+        let loaded = data_dir::load(&wal, &backend, config, &options, tls, start_mode)?;
         let memory_lock =
             if config.memory_mlock { Some(MemoryLock::new(&loaded.storage)) } else { None };
         let reclaimer = threads::reclaim::start(clock)?;

@@ -7,7 +7,16 @@ use tracing::{Level, error};
 /// Logs the cause and exits immediately: writes that are not durable must not be acknowledged, and
 /// a failed fsync must not be retried.
 pub(crate) fn fatal(context: &str, err: &dyn std::fmt::Display) -> ! {
-    error!(level = "fatal", error = %err, "{context}");
+    fatal_with_advice(context, err, None)
+}
+
+/// Like [`fatal`], with the operator's next step.
+pub(crate) fn fatal_with_advice(
+    context: &str,
+    err: &dyn std::fmt::Display,
+    advice: Option<&str>,
+) -> ! {
+    error!(level = "fatal", error = %err, advice, "{context}");
     if !tracing::enabled!(Level::ERROR) {
         // An application may have no logger. The output of `eprintln!` would be captured in a test,
         // and lost at the exit.

@@ -22,14 +22,12 @@ use crate::Config;
 use crate::storage::defrag;
 
 /// Opens the data directory, or creates it. The database is opened through a disk of its own,
-/// because another thread writes to it. With `reject_rejoin`, a member that has run and lost its
-/// directory is rejected.
+/// because another thread writes to it.
 pub(crate) fn load<D: Disk>(
     wal_disk: &D,
     backend_disk: &D,
     config: &Config,
     options: &boot::Options,
-    reject_rejoin: bool,
     tls: &Tls,
     start_mode: &Start,
 ) -> Result<Loaded<D>, StartFailure> {
@@ -38,7 +36,7 @@ pub(crate) fn load<D: Disk>(
     let started_at = Instant::now();
     let choose_bootstrap = || match FirstStart::admitted(start_mode) {
         Some(bootstrap) => Ok(bootstrap),
-        None => first_start::from_config(config, reject_rejoin, tls),
+        None => first_start::from_config(config, tls),
     };
     let mut bootstrap = None;
     let (mut opened, state) = lock::wait(&db_path, || {

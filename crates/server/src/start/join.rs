@@ -7,14 +7,15 @@ use std::time::Duration;
 use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use platform::OsDisk;
 use replica::TimeLimits;
 use replica::boot::{FirstStart, accepts_learners};
+use replica::identity::has_seen_run;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 use transport::Tls;
 
 use super::resolve;
+use crate::peers::emptied;
 use crate::peers::hedging::hedged_request;
 use crate::peers::http_client::{PeerHttpClient, PeerHttpError, VersionResponse};
 use crate::shared::spawn::block_on;
@@ -27,7 +28,6 @@ const MEMBERS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// member may join.
 pub(crate) fn join(
     config: &Config,
-    reject_rejoin: bool,
     initial: &InitialCluster,
     tls: &Tls,
 ) -> Result<FirstStart, LaunchError> {
@@ -46,9 +46,8 @@ pub(crate) fn join(
         LaunchError::OtherMembers(format!("{}: {err}", describe(&existing_cluster)))
     })?;
     let local_id = cluster.member_by_name(&config.name).expect("verified above").id;
-    let has_run = existing_cluster.member(local_id).is_some_and(Member::is_published);
-    if reject_rejoin && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
-        return Err(LaunchError::AlreadyBootstrapped(local_id));
+    if has_seen_run(&existing_cluster, local_id) {
+        return Err(refuse(local_id, &urls, &peer_client()));
     }
     if !block_on(is_compatible(config, &cluster, local_id, peer_client()))
         .map_err(LaunchError::resources)?
@@ -90,20 +89,31 @@ fn log_membership_mismatch(config: &Config, existing_cluster: &Cluster) {
     );
 }
 
-/// Whether an initial member was started before and has lost its data: another member knows it with
-/// client URLs.
-pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool {
-    let Some(local_member) = cluster.member_by_name(name) else { return false };
+/// Refuses the first start of an initial member if the first peer that responds has seen it run.
+/// That leaves no files. The [identity check](replica::identity) asks all peers, also later ones.
+pub(crate) fn check_bootstrap(
+    cluster: &Cluster,
+    local: &Member,
+    tls: &Tls,
+) -> Result<(), LaunchError> {
     // The other members of a new cluster may start later, so the timeout is short, and failures are
     // not logged.
-    let urls = remote_peer_urls(cluster, name);
-    let in_flight = fetch_cluster(&urls, PeerHttpClient::new(tls, TimeLimits::GRACE), false);
-    let Ok(Ok(Ok(existing_cluster))) =
-        block_on(async { timeout(TimeLimits::GRACE, in_flight).await })
-    else {
-        return false;
-    };
-    existing_cluster.member(local_member.id).is_some_and(|member| !member.client_urls.is_empty())
+    let urls = remote_peer_urls(cluster, &local.name);
+    let peer_client = || PeerHttpClient::new(tls, TimeLimits::GRACE);
+    let in_flight = fetch_cluster(&urls, peer_client(), false);
+    match block_on(async { timeout(TimeLimits::GRACE, in_flight).await }) {
+        Ok(Ok(Ok(existing_cluster))) if has_seen_run(&existing_cluster, local.id) => {
+            Err(refuse(local.id, &urls, &peer_client()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Tells the members at `urls` that this one has lost its data, and returns the error.
+fn refuse(local_id: u64, urls: &[String], peer_client: &PeerHttpClient) -> LaunchError {
+    // The refusal does not depend on it.
+    let _ = block_on(emptied::announce(peer_client, local_id, urls));
+    LaunchError::AlreadyBootstrapped(local_id)
 }
 
 fn remote_peer_urls(cluster: &Cluster, name: &str) -> Vec<String> {

@@ -9,6 +9,7 @@ use mvcc::watch::Hub;
 use platform::{Clock, Disk};
 use replica::boot::{Forced, Loaded, Start, Storage, Writers, check_pages};
 use replica::data_dir::StateFile;
+use replica::identity::IdentityCheck;
 use replica::origin::{self, Origin};
 use replica::survey::Refusal;
 use replica::{Boot, LogWriter, Replica};
@@ -62,6 +63,7 @@ pub(crate) fn restore<D: Disk>(
     version_pin: VersionPin,
 ) -> Result<Restored<D>, StartFailure> {
     let Shared { config, extra_settings, resources, clock, .. } = *shared;
+    let identity_check = IdentityCheck::for_start(&loaded);
     let Loaded { member_id, cluster, backend, mut storage, boot, peers, forced, .. } = loaded;
     if data_check == DataCheck::Pages {
         check_pages(start_mode, &backend.reader()).map_err(Refusal::from)?;
@@ -114,6 +116,7 @@ pub(crate) fn restore<D: Disk>(
         db: files.database_path(),
         source,
     })?;
+    let replica = replica.with_identity_check(identity_check);
     let Writers { committer, log: writer, .. } = begin_writing(storage, &mut applier)?;
     resume_progress(shared, &mut applier);
     Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers, origin })

@@ -10,6 +10,7 @@ mod link_prober;
 mod log_reader;
 mod observer;
 mod timer;
+mod witnesses;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -36,6 +37,7 @@ use self::link_prober::LinkProber;
 use self::log_reader::LogReader;
 use self::observer::Observer;
 use self::timer::Timer;
+use self::witnesses::Witnesses;
 use super::disk::DiskInput;
 use crate::LaunchError;
 use crate::heal::CorruptionExit;
@@ -112,6 +114,7 @@ pub(crate) fn start(
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
         link_prober: LinkProber::new(shared.consensus.clone(), &shared.metrics),
+        witnesses: Witnesses::new(shared, peers),
         pending_appends: DeferredCommit::default(),
         apply: ApplyOutbox::new(shared.apply.clone()),
         inboxes: Arc::clone(&shared.inboxes),
@@ -156,6 +159,7 @@ struct Consensus<C> {
     disk: Sender<DiskInput>,
     log_reader: LogReader,
     link_prober: LinkProber,
+    witnesses: Witnesses,
     pending_appends: DeferredCommit,
     apply: ApplyOutbox,
     inboxes: Arc<[Arc<Inbox>]>,
@@ -442,6 +446,12 @@ impl<C: Clock> Consensus<C> {
                 "this member cannot continue safely",
                 &err,
             ),
+            Effect::QueryMembers { peer, urls } => {
+                self.witnesses.query(&self.peers.transport, peer, urls);
+            }
+            Effect::IdentityLost { witness, urls } => {
+                self.witnesses.exit(&self.peers.transport, witness, urls, &self.on_corruption);
+            }
             Effect::ReadReady(ids) => {
                 for id in ids {
                     match Token(id).reactor() {

@@ -24,6 +24,7 @@ use crate::config::version_pin::VersionPin;
 use crate::heal::donor::RunningMember;
 use crate::monitors::defrag_slots::DefragCoordinator;
 use crate::monitors::{cluster_version, comparison, nospace_cause, peer_releases, redundancy};
+use crate::peers::emptied::EmptiedPeers;
 use crate::peers::origin_check::OriginCheck;
 use crate::peers::promotion::LocalPromoter;
 use crate::peers::requests::PeerRequests;
@@ -142,6 +143,7 @@ fn start_transport<D: Disk>(
         failover_detector,
         origin_check: OriginCheck::new(origin),
         files: shared.config.files(),
+        emptied_peers: EmptiedPeers::new(Arc::clone(&shared.state), &shared.metrics),
     });
     let transport = Transport::start(config, event_receiver, snapshotter, metrics)
         .map_err(LaunchError::resources)?;
@@ -161,6 +163,7 @@ struct EventReceiver {
     failover_detector: Arc<SharedDetector>,
     origin_check: OriginCheck,
     files: DataDir<OsDisk>,
+    emptied_peers: Arc<EmptiedPeers>,
 }
 
 impl EventReceiver {
@@ -244,6 +247,16 @@ impl Owner for EventReceiver {
             return false;
         }
         has_same_origin
+    }
+
+    fn called(&self, peer: u64, urls: Vec<String>) {
+        // If the queue is full, the peer's next connection or message has the same effect.
+        let _ = self.consensus.try_send(Event::Called { peer, urls });
+    }
+
+    fn member_lost_data(&self, id: u64) {
+        // The transport calls this on its own runtime.
+        tokio::spawn(Arc::clone(&self.emptied_peers).report(id));
     }
 
     fn expect_snapshot(&self, introduction: &[u8]) {

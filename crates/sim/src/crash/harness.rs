@@ -557,6 +557,7 @@ impl Harness {
                 | Output::LeaseResponse(..)
                 | Output::WatchResponse(_)
                 | Output::Probe(_)
+                | Output::QueryMembers(_)
                 | Output::Removed => {}
             }
         }

@@ -149,6 +149,7 @@ pub fn settings(workload: &Workload, rng: &mut Rng) -> Settings {
         pinned_version: None,
         space: None,
         learner_space: apply::LearnerSpace::RaisesAlarm,
+        checks_identity: false,
         max_learners: 1,
         has_priorities: false,
         hands_over_when_slow: false,

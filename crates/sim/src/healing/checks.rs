@@ -1,8 +1,6 @@
 //! The additional invariants of a run with self-healing.
 
-use backend::Bucket;
 use bytes::Bytes;
-use cluster::{Member, hex};
 use heal::{Blocker, HashCheckResult, HealFiles, HealRejection, Loss};
 use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
@@ -110,14 +108,10 @@ impl World {
     /// that has run. Until then a power failure can make them forget the promotion, so the cluster
     /// cannot tolerate the next loss yet.
     fn is_member_persisted(&self, id: u64, is_standby: bool) -> bool {
-        let stored = |host: &Node| {
-            let file = host.process.as_ref()?.reader.backend().snapshot();
-            Member::from_json(file.get(Bucket::Members.name(), hex(id).as_bytes()).ok()??).ok()
-        };
         let mut healthy =
             self.nodes[..self.plan.members].iter().filter(|host| !host.healing.has_lost_data);
         healthy.all(|host| {
-            stored(host)
+            host.stored_member(id)
                 .is_some_and(|member| member.is_published() && member.is_learner == is_standby)
         })
     }

@@ -1,8 +1,9 @@
 //! Process startup and exit in runs with operator errors. The flags and the disk determine the
 //! member ID, and a supervisor restarts the process whenever it exits.
 
-use cluster::{Cluster, Member};
+use cluster::Cluster;
 use replica::boot::{ForceFlag, Start};
+use replica::identity::has_seen_run;
 
 use super::operator::member_at;
 use super::volume;
@@ -70,9 +71,7 @@ impl World {
             .and_then(|cluster| member_at(cluster, original))
             .ok_or_else(|| reject("not listed"))?
             .id;
-        if is_initial_member
-            && existing.and_then(|cluster| cluster.member(id)).is_some_and(Member::is_published)
-        {
+        if is_initial_member && existing.is_some_and(|cluster| has_seen_run(cluster, id)) {
             return Err(reject("already bootstrapped"));
         }
         if matches!(start, Start::First(admitted) if *admitted != id) {

@@ -9,6 +9,7 @@ use cluster::{Cluster, Member};
 use platform::{Layered, MemDisk};
 use replica::boot::{self, FirstStart, Start};
 use replica::data_dir::DataDir;
+use replica::identity::IdentityCheck;
 use replica::lazy::{ApplyNotifications, DeferredCommit};
 use replica::origin::Origin;
 use replica::survey::Refusal;
@@ -41,6 +42,8 @@ pub struct Settings {
     pub tick: Duration,
     /// Whether pre-vote is on.
     pub pre_vote: bool,
+    /// Whether a member without data asks its peers if it has run before, which etcd does not.
+    pub checks_identity: bool,
     /// How many learners the cluster may have.
     pub max_learners: usize,
     /// `--max-cluster-version`.
@@ -143,6 +146,7 @@ impl Process {
         let findings = invariants::in_directory(disk);
         let loaded = load(start, &files, identity, settings)?;
         let id = loaded.member_id;
+        let identity_check = IdentityCheck::for_start(&loaded).filter(|_| settings.checks_identity);
         let mut storage = loaded.storage;
         let cache = index_cache::load(&files, start, &loaded.cluster, &loaded.backend.reader())?;
         let has_used_index_cache = cache.is_some();
@@ -180,6 +184,7 @@ impl Process {
         let origin = Origin::establish(&files, &loaded.boot, loaded.beginning, &applier)
             .map_err(disk_error)?;
         let replica = Replica::new(options, loaded.boot).map_err(disk_error)?;
+        let replica = replica.with_identity_check(identity_check);
         storage.remove_orphans().map_err(refused)?;
         storage.committer.add_checksums(applier.backend_at_start(), |_| ()).map_err(refused)?;
         let boot::Writers { committer, mut log, .. } = storage.into_writers().map_err(refused)?;

@@ -120,6 +120,8 @@ impl Process {
                 self.inputs.push_back(Input::LeaderChanged { term, leader });
             }
             Effect::Fatal(err) => return Err(Exit::Fatal(err.to_string())),
+            Effect::QueryMembers { peer, .. } => out.push(Output::QueryMembers(peer)),
+            Effect::IdentityLost { .. } => return Err(Exit::IdentityLost),
             Effect::InDoubt(ids) => out.extend(ids.into_iter().map(Output::InDoubt)),
             Effect::ReadDelayed(_) => {}
             Effect::Log(lines) => lines.iter().for_each(|line| observer.on_transfer(&line.text)),

@@ -1,6 +1,7 @@
 //! How the flags and the data directory of a node affect the startup and exit of its process.
 
 use replica::boot::{Start, accepts_learners};
+use replica::identity::has_seen_run;
 use standby::StandbyFiles;
 
 use super::{Loss, NodeInCluster};
@@ -47,7 +48,8 @@ impl World {
         let reject = |reason: &str| Exit::Rejected(reason.to_owned());
         let member_list =
             member_list.ok_or_else(|| reject("no answer has the members of --initial-cluster"))?;
-        let member = member_at(member_list, node).filter(|member| !member.is_published());
+        let member =
+            member_at(member_list, node).filter(|member| !has_seen_run(member_list, member.id));
         let node_id = member.ok_or_else(|| reject("already bootstrapped"))?.id;
         if !accepts_learners(member_list, self.max_learners(node)) {
             return Err(reject("too many learners"));

@@ -17,6 +17,9 @@ use crate::write_path::WritePath;
 impl World {
     pub(crate) fn handle_exit(&mut self, node: usize, exit: &Exit) {
         self.trace.log(self.now, || format!("m{node} ends: {exit:?}"));
+        if *exit == Exit::IdentityLost {
+            return self.handle_lost_identity(node);
+        }
         let has_healthy_disk =
             self.nodes[node].disk.failures() == self.nodes[node].disk_failures_at_start;
         if (self.has_operator_errors() && has_healthy_disk)
@@ -57,7 +60,7 @@ impl World {
                 self.nodes[node].is_restart_disabled = true
             }
             _ if self.has_operator_errors() => self.after(SECOND, Action::Boot(node)),
-            Exit::Removed => {}
+            Exit::Removed | Exit::IdentityLost => {}
             Exit::Panic(reason) => self.observer.violation(format!("panic: {reason}")),
             Exit::Fatal(reason) | Exit::Refused(reason) | Exit::Rejected(reason) => {
                 self.observer.violation(format!("m{node} can't go on: {reason}"))
@@ -171,7 +174,10 @@ impl World {
         } else {
             LearnerSpace::RaisesAlarm
         };
+        // The members of a control run behave as those of etcd do.
+        let is_control = self.has_operator_errors() && !self.plan.heals();
         Settings {
+            checks_identity: !host.simulates_etcd && !is_control,
             max_learners: self.max_learners(node),
             space: host.space.clone(),
             learner_space,
@@ -220,7 +226,7 @@ impl World {
         match booted {
             Ok(mut process) => {
                 host.failed_boots = 0;
-                host.is_corrupted = false;
+                host.is_corrupted &= host.is_emptied;
                 if self.has_standbys() {
                     self.record_boot(node, &process);
                 }
@@ -260,6 +266,7 @@ impl World {
                     .log(self.now, || format!("m{node} starts as {node_id:x} of {cluster_id:x}"));
                 self.start_comparisons(node);
                 self.after_step(node, out, result);
+                self.connect_peers(node);
             }
             Err(exit) => {
                 // With standbys, startup may be rejected until the operator re-adds the member.

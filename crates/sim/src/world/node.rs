@@ -92,6 +92,8 @@ pub struct Node {
     pub is_restart_disabled: bool,
     /// Whether its disk was corrupted and the member has not started since.
     pub is_corrupted: bool,
+    /// Whether its disk was emptied, and it starts with its usual flags until it refuses to.
+    pub is_emptied: bool,
     /// Whether a bit has ever flipped on its disk. A `.snap` file stays corrupted after a start.
     pub has_flipped_bit: bool,
     /// The comparisons of its process, unless self-healing makes them.
@@ -148,6 +150,7 @@ impl Node {
             inputs_in_fsync: 0,
             is_restart_disabled: false,
             is_corrupted: false,
+            is_emptied: false,
             has_flipped_bit: false,
             comparisons: None,
             healing: HealingState::default(),

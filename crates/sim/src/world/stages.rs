@@ -222,6 +222,7 @@ impl World {
                     self.send_snapshot(node, message, database);
                 }
                 Output::Probe(to) => self.send_probe(node, to),
+                Output::QueryMembers(peer) => self.query_member_list(node, peer),
                 // As in etcd, it stays for a moment, so that the others learn that the removal is
                 // committed.
                 Output::Removed => {

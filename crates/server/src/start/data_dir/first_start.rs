@@ -8,23 +8,19 @@ use crate::start::{discovery, join, resolve};
 use crate::{Config, LaunchError};
 
 /// Makes that decision from the flags and from the other members.
-pub(super) fn from_config(
-    config: &Config,
-    reject_rejoin: bool,
-    tls: &Tls,
-) -> Result<FirstStart, LaunchError> {
+pub(super) fn from_config(config: &Config, tls: &Tls) -> Result<FirstStart, LaunchError> {
     let (initial, token) = discovery::initial_cluster(config)?;
     if config.initial_cluster_existing {
-        return join::join(config, reject_rejoin, &initial, tls);
+        return join::join(config, &initial, tls);
     }
     let advertised: Vec<String> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let names = resolve::look_up(initial.names_to_resolve(&config.name, &advertised));
     initial.verify_bootstrap(&config.name, &advertised, false, &names)?;
     let cluster = Cluster::bootstrap(&initial, token)?;
-    let local_id = cluster.member_by_name(&config.name).expect("verified above").id;
-    if cluster.members().len() > 1 && join::is_bootstrapped(&cluster, &config.name, tls) {
-        return Err(LaunchError::AlreadyBootstrapped(local_id));
+    let local = cluster.member_by_name(&config.name).expect("verified above");
+    if cluster.members().len() > 1 {
+        join::check_bootstrap(&cluster, local, tls)?;
     }
-    Ok(FirstStart::found(&cluster, local_id))
+    Ok(FirstStart::found(&cluster, local.id))
 }

@@ -1,0 +1,46 @@
+//! Runs the [`IdentityCheck`] of a member that may have lost its data.
+
+use raft::Message;
+
+use super::{Replica, voters};
+use crate::identity::IdentityCheck;
+use crate::message::{Effect, Event};
+
+impl Replica {
+    /// Keeps a new replica out of Raft for as long as `check` demands.
+    #[must_use]
+    pub fn with_identity_check(mut self, check: Option<IdentityCheck>) -> Self {
+        self.identity = check.map(|check| Box::new(check.timed_by(&self.options)));
+        self
+    }
+
+    pub(super) fn tick_identity_check(&mut self, out: &mut Vec<Effect>) {
+        let Some(check) = &mut self.identity else { return };
+        check.tick(self.node.progress().iter().map(|(id, _)| id), out);
+        self.campaign_if_only_voter();
+    }
+
+    pub(super) fn identity_admits(&mut self, message: &Message, out: &mut Vec<Effect>) -> bool {
+        self.identity.as_mut().is_none_or(|check| check.admits(message, out))
+    }
+
+    pub(super) fn identity_allows_campaign(&self) -> bool {
+        self.identity.as_ref().is_none_or(|check| {
+            let voters: Vec<u64> = voters(&self.node).map(|(id, _)| id).collect();
+            check.may_campaign(&voters, self.options.pre_vote)
+        })
+    }
+
+    pub(super) fn identity_allows_proposals(&self) -> bool {
+        self.identity.as_ref().is_none_or(|check| !check.holds_proposals())
+    }
+
+    /// Passes on the messages that need not wait any longer, and ends the check if that is due.
+    pub(super) fn advance_identity_check(&mut self, out: &mut Vec<Effect>) {
+        while let Some(message) = self.identity.as_mut().and_then(|check| check.release()) {
+            self.handle(Event::Peer(*message), out);
+        }
+        let has_leader = || self.node.basic_status().soft_state.lead != raft::NONE;
+        self.identity.take_if(|check| !check.advance(has_leader()));
+    }
+}
