@@ -47,12 +47,6 @@ pub enum Blocker {
          has room for a second database, and see what the other members log"
     )]
     NoCopy,
-    /// The member was restored, and another one has advanced since that backup.
-    #[error(
-        "this member was restored from a backup, but a member with later data still runs, and has no quorum. In a moment this \
-         one moves the backup aside and takes that data. To go back to the backup, stop all members, and then restore each"
-    )]
-    Overtaken,
     /// The member was restored, and the others were not.
     #[error(
         "this member was restored from a backup, and other members run on other data. It keeps the backup. To go back to the \

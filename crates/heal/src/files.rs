@@ -136,7 +136,7 @@ impl<D: Disk> HealFiles<D> {
         Ok(match (&journal.meta.wal_dir, journal.stage) {
             (Some(last), _) => *last != self.wal_location(),
             // The member itself has begun to move its files away.
-            (None, Stage::Replacing { .. } | Stage::DiscardingBackup { .. }) => false,
+            (None, Stage::Replacing { .. }) => false,
             (None, _) if journal.meta.is_provisional || !has_data => false,
             (None, _) => *wal_dir != self.0.default_wal_dir() || !disk.exists(wal_dir)?,
         })

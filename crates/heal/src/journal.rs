@@ -29,9 +29,6 @@ pub(crate) enum Stage {
     Removed,
     /// It is isolated from members with a different history, and starts again when they are gone.
     Isolated,
-    /// It has decided to discard a restored backup, and to fetch the data of a member that has
-    /// advanced since.
-    DiscardingBackup { id: u64 },
     /// It has decided on the replacement. If `old` is missing among the members, it has removed
     /// itself. For a member that joins, `old` is 0.
     Replacing { old: u64, new: u64 },
@@ -104,7 +101,6 @@ impl Journal {
             Stage::Emptied => "emptied".to_owned(),
             Stage::Removed => "removed".to_owned(),
             Stage::Isolated => "foreign".to_owned(),
-            Stage::DiscardingBackup { id } => format!("yielding {id:x}"),
             Stage::Replacing { old, new } => format!("replacing {old:x} {new:x}"),
             Stage::Verifying { id } => format!("verifying {id:x}"),
         };
@@ -131,10 +127,9 @@ impl Journal {
             ["damaged"] => Stage::Corrupted,
             ["resuming"] => Stage::Resuming,
             ["lost"] => Stage::Lost,
-            ["emptied"] => Stage::Emptied,
+            ["emptied"] | ["yielding", _] => Stage::Emptied,
             ["removed"] => Stage::Removed,
             ["foreign"] => Stage::Isolated,
-            ["yielding", id] => Stage::DiscardingBackup { id: hex(id)? },
             ["replacing", old, new] => Stage::Replacing { old: hex(old)?, new: hex(new)? },
             ["verifying", id] => Stage::Verifying { id: hex(id)? },
             _ => return None,

@@ -343,9 +343,6 @@ impl<D: Disk> StartupRecovery<D> {
         if self.repair.is_repaired() {
             return self.start_repaired();
         }
-        if let Stage::DiscardingBackup { id } = self.journal.stage {
-            return self.discard_backup(id);
-        }
         let has_only_unlisted_peers = self.has_only_unlisted_peers(round);
         let round = &mut self.filter_responses(round);
         self.normalize_hashes(round);
@@ -364,9 +361,8 @@ impl<D: Disk> StartupRecovery<D> {
         if invalidates_proof {
             self.is_data_proven_replicated = self.local_data.is_none();
         }
-        let is_needed_for_quorum =
-            matches!(step, Step::Wait(Blocker::NoQuorum | Blocker::Overtaken))
-                && round.answers.values().any(|response| self.member_list(response).is_some());
+        let is_needed_for_quorum = matches!(step, Step::Wait(Blocker::NoQuorum))
+            && round.answers.values().any(|response| self.member_list(response).is_some());
         if is_needed_for_quorum {
             self.no_quorum_since.get_or_insert(round.elapsed);
         } else {

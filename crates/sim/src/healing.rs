@@ -380,7 +380,7 @@ impl World {
             Step::Copy(_) => unreachable!("a copy leads to another step"),
             Step::Wait(blocker) => {
                 self.nodes[node].healing.blocker = Some(blocker);
-                if matches!(blocker, heal::Blocker::Pause | heal::Blocker::Overtaken) {
+                if blocker == heal::Blocker::Pause {
                     self.nodes[node].healing.busy_until = self.now;
                 }
                 return Ok(());

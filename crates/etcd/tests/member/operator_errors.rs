@@ -6,7 +6,7 @@ use std::fs;
 use std::thread;
 
 use api::etcdserverpb as pb;
-use testkit::etcd::{Cluster, Launch, Outcome, refused};
+use testkit::etcd::{Cluster, Launch, refused};
 use testkit::{Scratch, eventually};
 
 use crate::support::with_one_leader;

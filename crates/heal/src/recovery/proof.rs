@@ -62,18 +62,6 @@ impl<D: Disk> StartupRecovery<D> {
             self.journal.meta.has_known_origin = false;
             self.files.save(&self.journal)?;
         }
-        if self.journal.stage == Stage::Isolated
-            && current_peer.is_none()
-            && let Some((id, list)) = self.find_newer_peer(round)
-        {
-            if !self.is_next_to_rejoin(round) {
-                return Ok(Some(Step::Wait(Blocker::Overtaken)));
-            }
-            self.prepare_quarantine()?;
-            self.journal.advance(Stage::DiscardingBackup { id }, list);
-            self.files.save(&self.journal)?;
-            return self.discard_backup(id).map(Some);
-        }
         let is_isolated = self.must_stay_isolated(round);
         let may_rejoin = have_all_responded && !is_isolated && !is_unrelated;
         match self.journal.stage {
@@ -121,40 +109,6 @@ impl<D: Disk> StartupRecovery<D> {
                 |member: &&Member| member.peer_urls.iter().any(|url| diverged_peer(url).is_some());
             !peer.repairs() || list.is_quorum(list.voters().filter(is_diverged).count())
         })
-    }
-
-    /// The member's ID, and the member list of a running peer whose data includes this member's
-    /// restored backup and later writes. `None` if there is no such peer, or if another one runs on
-    /// any backup.
-    fn find_newer_peer<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
-        let local_data = self.local_data.as_ref().filter(|data| data.is_restored())?;
-        let ids = local_data.wal.as_ref()?.ids;
-        if !round.peer_responses.values().all(|peer| peer.conflicts_with(&local_data.history)) {
-            return None;
-        }
-        // Without data, the member would follow whichever history elects a leader first.
-        let histories =
-            || round.peer_responses.values().filter_map(|peer| peer.peer_report.as_ref());
-        let have_several_histories = histories()
-            .any(|one| histories().any(|other| other.history.conflicts_with(&one.history)));
-        if have_several_histories {
-            return None;
-        }
-        let mut sources =
-            round.peer_responses.iter().filter(|(_, peer)| peer.has_hash(local_data.hash));
-        sources.find_map(|(url, _)| {
-            let list = self.member_list(round.answers.get(url)?)?;
-            let is_listed = list.member(ids.node_id).is_some_and(|member| self.is_local(member));
-            if is_listed && list.id() == ids.cluster_id { Some((ids.node_id, list)) } else { None }
-        })
-    }
-
-    /// Quarantines the restored backup, and starts without data. The restore has already discarded
-    /// the member's WAL.
-    pub(super) fn discard_backup(&mut self, id: u64) -> io::Result<Step> {
-        self.files.quarantine_data()?;
-        let cluster = Cluster::from_members(self.journal.cluster_id, self.journal.members.clone());
-        self.take_data_from(&cluster, id, None)
     }
 
     /// Whether a quorum of the others lacks changes that this member holds.
