@@ -23,7 +23,7 @@ use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, Entry, Message, MessageType};
 
-use crate::boot::Loaded;
+use crate::boot::{Loaded, Start};
 use crate::data_dir::StateFile;
 use crate::{Boot, Effect, MemberType, Options, founding};
 
@@ -127,8 +127,12 @@ impl IdentityCheck {
     /// The check for a member that starts; `None` if its files show that it is the one that the
     /// others know.
     #[must_use]
-    pub fn for_start<D: Disk>(loaded: &Loaded<D>) -> Option<Self> {
+    pub fn for_start<D: Disk>(loaded: &Loaded<D>, start: &Start) -> Option<Self> {
         if known_bug!("emptied-member-votes") || loaded.forced.is_some() {
+            return None;
+        }
+        // Self-healing has just asked the others about this ID, and the cluster lacks a voter.
+        if matches!(start, Start::Successor(_)) {
             return None;
         }
         let Loaded { boot, cluster, began_empty, .. } = loaded;

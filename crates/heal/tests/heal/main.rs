@@ -48,6 +48,13 @@ fn empty_files() -> DataDir<MemDisk> {
     DataDir::new(disk, "/data".as_ref(), None)
 }
 
+/// Files whose WAL is known to be lost, because its directory is still there.
+fn files_with_emptied_wal() -> DataDir<MemDisk> {
+    let files = empty_files();
+    files.disk.create_dir_all(&files.wal_dir, 0o700).expect("a folder");
+    files
+}
+
 /// The files of a member with a WAL and a database that has stopped for this loss.
 fn stopped_files(loss: Option<Loss>) -> DataDir<MemDisk> {
     let files = empty_files();
@@ -170,8 +177,21 @@ fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
 }
 
 #[test]
+fn a_member_whose_wal_may_be_elsewhere_is_not_replaced() {
+    let other_wal_dir = DataDir { wal_dir: "/wal".into(), ..files_with_emptied_wal() };
+    for files in [empty_files(), other_wal_dir] {
+        put_a_key(&files, EntryId { term: 2, index: 20 });
+        let step = recovery(files, 1).step(&round_with(&peer_report(true, PeerHash::Compacted)));
+        assert!(
+            matches!(step, Ok(Step::Refuse(heal::HealRejection::WalElsewhere(None)))),
+            "{step:?}"
+        );
+    }
+}
+
+#[test]
 fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
-    let without_wal = empty_files();
+    let without_wal = files_with_emptied_wal();
     put_a_key(&without_wal, EntryId { term: 2, index: 20 });
     for files in [stopped_files(Some(Loss::Entries)), without_wal] {
         let mut recovery = recovery(files, 1);

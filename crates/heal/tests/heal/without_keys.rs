@@ -59,7 +59,7 @@ fn a_member_without_a_wal_is_replaced_beside_members_that_have_compacted_the_sam
     let wrong = KvHash { hash: 1, ..after };
 
     for (hash, is_replaced) in [(before, true), (after, true), (wrong, false)] {
-        let files = empty_files();
+        let files = files_with_emptied_wal();
         drop(Database::new(&files));
         let mut recovery = recovery(files, 1);
         [2, 3].into_iter().for_each(|id| recovery.on_call(id, 1, vec![url(id)]));

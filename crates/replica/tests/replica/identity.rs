@@ -68,7 +68,7 @@ impl Local {
             None => opened.begin(FirstStart::join(&cluster, LOCAL), &Start::Ordinary),
         };
         let loaded = loaded.expect("loaded");
-        let check = IdentityCheck::for_start(&loaded);
+        let check = IdentityCheck::for_start(&loaded, &Start::Ordinary);
         let options =
             replica::Options { log_bytes: None, pre_vote, ..crate::members::options(LOCAL, 1) };
         let replica = Replica::new(options, loaded.boot).expect("a replica");

@@ -63,7 +63,7 @@ pub(crate) fn restore<D: Disk>(
     version_pin: VersionPin,
 ) -> Result<Restored<D>, StartFailure> {
     let Shared { config, extra_settings, resources, clock, .. } = *shared;
-    let identity_check = IdentityCheck::for_start(&loaded);
+    let identity_check = IdentityCheck::for_start(&loaded, start_mode);
     let Loaded { member_id, cluster, backend, mut storage, boot, peers, forced, .. } = loaded;
     if data_check == DataCheck::Pages {
         check_pages(start_mode, &backend.reader()).map_err(Refusal::from)?;

@@ -146,7 +146,8 @@ impl Process {
         let findings = invariants::in_directory(disk);
         let loaded = load(start, &files, identity, settings)?;
         let id = loaded.member_id;
-        let identity_check = IdentityCheck::for_start(&loaded).filter(|_| settings.checks_identity);
+        let identity_check =
+            IdentityCheck::for_start(&loaded, start).filter(|_| settings.checks_identity);
         let mut storage = loaded.storage;
         let cache = index_cache::load(&files, start, &loaded.cluster, &loaded.backend.reader())?;
         let has_used_index_cache = cache.is_some();
