@@ -25,6 +25,7 @@ use raft::{ConfChange, Entry, Message, MessageType};
 
 use crate::boot::{Loaded, Start};
 use crate::data_dir::StateFile;
+use crate::origin::Beginning;
 use crate::{Boot, Effect, MemberType, Options, founding};
 
 /// How long a member that bootstraps a cluster alone waits for connections, at most. The members of
@@ -135,13 +136,13 @@ impl IdentityCheck {
         if matches!(start, Start::Successor(_)) {
             return None;
         }
-        let Loaded { boot, cluster, began_empty, .. } = loaded;
+        let Loaded { boot, cluster, beginning, .. } = loaded;
         let id = loaded.member_id;
         // A failover takes over the client URLs, so its members look as if they had run.
         if matches!(boot, Boot::Restart { .. }) && loaded.storage.dir.has(StateFile::Failover) {
             return None;
         }
-        let is_alone = *began_empty
+        let is_alone = *beginning == Beginning::Empty
             && cluster.members().all(|member| member.id == id)
             && cluster.removed().next().is_none()
             && !matches!(boot, Boot::Restart { entries, .. } if names_other_member(entries, id));

@@ -67,8 +67,9 @@ pub use client::{Answer, Call};
 pub use config::{Config, DEFAULT_IO_TIMEOUT};
 pub use connections::Connections;
 pub use event::{
-    AWAITS_REDUNDANCY_HEADER, Caller, DATA_HEADER, Event, HashKv, LeaseRefusal, LeaseTtl,
-    MAX_LEARNERS_HEADER, Owner, Refusal, Request, STANDBY_HEADER, SUCCESSOR_HEADER, Versions,
+    AWAITS_REDUNDANCY_HEADER, Caller, DATA_HEADER, Event, HashKv, LOST_DATA_HEADER, LeaseRefusal,
+    LeaseTtl, MAX_LEARNERS_HEADER, Owner, Refusal, Request, STANDBY_HEADER, SUCCESSOR_HEADER,
+    Versions,
 };
 pub use incoming::MinThroughput;
 pub use io::Connection;
