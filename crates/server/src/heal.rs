@@ -64,6 +64,13 @@ pub(crate) fn launch<T>(
                 error!(%error, "self-heal: found damaged data at the start");
                 files.record_loss(Loss::Corruption, &error.to_string()).map_err(to_launch_error)?;
             }
+            // A first start that was interrupted is repeated without startup recovery.
+            Err(StartFailure::Other(error))
+                if matches!(**error, LaunchError::AlreadyBootstrapped(_)) =>
+            {
+                error!(%error, "self-heal: this member has lost the data of an earlier run");
+                files.record_loss(Loss::Identity, &error.to_string()).map_err(to_launch_error)?;
+            }
             _ => return result,
         }
     }

@@ -84,6 +84,22 @@ fn with_self_healing_a_late_witness_leads_to_a_replacement() {
 }
 
 #[test]
+fn with_self_healing_an_interrupted_start_on_an_emptied_disk_leads_to_a_replacement() {
+    let flags = ["--self-heal", "--feature-gates=AutoPromoteLearners=true"];
+    let mut cluster = established("emptied-interrupted", 3, &flags);
+    let header = cluster.server(2).client().status().header.expect("a header");
+    empty(&mut cluster, 2);
+    let ids = wal::Metadata { node_id: header.member_id, cluster_id: header.cluster_id };
+    let member_dir = cluster.data(2).join("member");
+    fs::create_dir_all(&member_dir).expect("a directory");
+    let log =
+        wal::Wal::create(platform::OsDisk, &member_dir.join("wal"), &ids, wal::Options::default());
+    log.and_then(wal::Wal::close).expect("a WAL without a state");
+    cluster.run(2, 3);
+    assert_ne!(cluster.id(2), header.member_id);
+}
+
+#[test]
 fn self_healing_stops_if_the_wal_may_be_elsewhere() {
     let mut cluster = Cluster::start("emptied-wal-dir", 0, &["--self-heal"]);
     let wal_dir = cluster.data(9);
