@@ -8,8 +8,8 @@ use mvcc::{RangeArgs, SortOrder, SortTarget, WriteTxn};
 
 use crate::{DeleteOutcome, PutOutcome};
 
-/// Sets a key and updates its lease. The previous key-value pair is returned only if a client awaits
-/// it.
+/// Sets a key and updates its lease. The previous key-value pair is returned only if a client
+/// awaits it.
 pub(crate) fn put(
     txn: &mut WriteTxn<'_>,
     lessor: &mut Lessor,

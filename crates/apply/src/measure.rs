@@ -159,7 +159,7 @@ impl Meter<'_> {
                 self.read(&RangeArgs { key: &put.key, ..RangeArgs::default() })
             }
             Some(Request::RequestDeleteRange(delete)) => {
-                let (key, range_end) = (&delete.key[..], &delete.range_end[..]);
+                let pb::DeleteRangeRequest { key, range_end, .. } = delete;
                 let args = RangeArgs { key, range_end, ..RangeArgs::default() };
                 if delete.prev_kv { self.range(&args) } else { self.visit(&args).map(|()| 0) }
             }

@@ -146,7 +146,7 @@ impl<S: Storage> Raft<S> {
             // A crash can keep a snapshot or entries without the hard state that follows them. The
             // content of a snapshot is committed, and the member has not voted in the later term.
             //
-            // DIFF(etcd): etcd panics after a snapshot, and stays in the earlier term after entries.
+            // DIFF(etcd): etcd panics after a snapshot, and keeps the earlier term after entries.
             let HardState { mut term, mut vote, mut commit } = hard_state;
             if term < last.term {
                 term = last.term;

@@ -51,8 +51,8 @@ pub(crate) enum TaskMessage {
     HttpRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
-    /// A response has turned out too large for its [speculative read](Job::start_speculative), or for
-    /// the free memory. It has at least `bytes`.
+    /// A response has turned out too large for its [speculative read](Job::start_speculative), or
+    /// for the free memory. It has at least `bytes`.
     LargeResponse { call: CallInfo, request: Bytes, bytes: usize },
     /// Another thread has read the long ranges of an applied transaction.
     Finished(Box<apply::Reply>),

@@ -177,8 +177,12 @@ fn the_limits_hold_for_the_whole_tree() {
     let measure = |txn| apply::measure(&member.applier.reader(), &txn, limits, &|| false);
     let compare =
         |key: &'static str, range_end: &'static str, target: pb::compare::CompareTarget| {
-            let (key, range_end, target) = (key.into(), range_end.into(), target.into());
-            let compare = vec![pb::Compare { key, range_end, target, ..pb::Compare::default() }];
+            let compare = vec![pb::Compare {
+                key: key.into(),
+                range_end: range_end.into(),
+                target: target.into(),
+                ..pb::Compare::default()
+            }];
             Request::RequestTxn(pb::TxnRequest { compare, ..pb::TxnRequest::default() })
         };
     let sorted = pb::RangeRequest { limit: 1, sort_target: 3, ..kv::range("m", "n") };

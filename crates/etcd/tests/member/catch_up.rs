@@ -136,13 +136,26 @@ fn join(leader: Launch, meanwhile: impl FnOnce(&mut Server)) -> (Server, usize) 
 #[test]
 fn one_snapshot_is_enough_while_the_disk_has_space() {
     let scratch = Scratch::new("catch-up");
-    let (_leader, snapshots) = join(Launch::new(&scratch.data()), |leader| fill_wal(leader, 200));
+    let (_leader, snapshots) = join(Launch::new(&scratch.data()), |leader| {
+        let client = leader.client();
+        for key in 0..110 {
+            client.put(&[key], &vec![b'v'; MB]).expect("a put");
+        }
+        fill_wal(leader, 90);
+    });
     assert_eq!(snapshots, 1);
     eventually("the WAL to be purged", || {
         let files = std::fs::read_dir(scratch.data().join("member/wal")).expect("a WAL").flatten();
         let segments = files.filter(|file| file.file_name().to_string_lossy().ends_with(".wal"));
         segments.count() <= 2
     });
+}
+
+#[test]
+fn a_second_snapshot_replaces_a_wal_that_is_much_larger_than_the_database() {
+    let scratch = Scratch::new("catch-up-again");
+    let (_leader, snapshots) = join(Launch::new(&scratch.data()), |leader| fill_wal(leader, 100));
+    assert_eq!(snapshots, 2);
 }
 
 #[test]

@@ -105,8 +105,8 @@ impl EventLoop {
         self.reactor.pending.proposals.reset_orphan_flag();
     }
 
-    /// Has a worker thread read the long ranges of an applied transaction, for as long as its client
-    /// waits. The client is charged for the time.
+    /// Has a worker thread read the long ranges of an applied transaction, for as long as its
+    /// client waits. The client is charged for the time.
     #[cold]
     fn on_unfinished(&mut self, reply: apply::UnfinishedReply) {
         let call = self.reactor.pending.proposals.call_of(reply.id());

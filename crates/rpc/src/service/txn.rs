@@ -27,7 +27,7 @@ use crate::observe::{ReadOutcome, operation};
 use crate::reactor_state::{Attachment, ReactorState, ReadOp};
 use crate::task::WorkerResult;
 
-/// A whole tree may have the square of `--max-txn-ops` operations, and at least that of its default.
+/// A tree may have the square of `--max-txn-ops` operations, and at least that of its default.
 const TREE_WIDTH_MIN: usize = 128;
 
 /// `Txn`: a read-only transaction is not proposed to consensus.

@@ -75,8 +75,8 @@ impl Job {
         });
     }
 
-    /// Starts the job with capacity only for a small response. A range or transaction that needs more ends with
-    /// [`TaskMessage::LargeResponse`]; the responses of all other jobs are small.
+    /// Starts the job with capacity only for a small response. A range or transaction that needs
+    /// more ends with [`TaskMessage::LargeResponse`]; the responses of all other jobs are small.
     pub(crate) fn start_speculative(self) {
         self.run(Account::SMALL_BYTES_MAX, Ok(None));
     }
