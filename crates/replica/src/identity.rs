@@ -10,7 +10,7 @@
 //! meanwhile. And the member publishes its client URLs only once a later term is on its disk, so it
 //! never mistakes its own publication for that of an earlier run.
 //!
-//! A member that bootstraps a cluster alone knows nobody to ask. It asks those who connect to it,
+//! A member that bootstraps a cluster alone knows no peer to ask. It asks those that connect to it,
 //! for as long as it has had no other member.
 //!
 //! DIFF(etcd): etcd asks one member once, and only with `--initial-cluster-state=new`.
@@ -302,8 +302,8 @@ impl IdentityCheck {
         cleared.find_map(|peer| peer.held.take())
     }
 
-    /// Whether the member may start an election among these voters. It votes for itself then, unless
-    /// it first needs pre-votes, which only cleared peers can give it.
+    /// Whether the member may start an election among these voters. It votes for itself then,
+    /// unless it first needs pre-votes, which only cleared peers can give it.
     pub(crate) fn may_campaign(&self, voters: &[u64], pre_vote: bool) -> bool {
         if self.phase == Phase::Alone || (pre_vote && voters.len() > 1) {
             return true;

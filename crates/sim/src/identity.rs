@@ -21,8 +21,8 @@ impl Node {
 }
 
 impl World {
-    /// Whether all other members have stored that the member of a node has run. Whomever it meets
-    /// is a witness then.
+    /// Whether all other members have stored that the member of a node has run. Each of them is a
+    /// witness then.
     pub(crate) fn is_known_to_all(&self, node: usize) -> bool {
         let id = self.nodes[node].identity.metadata.node_id;
         let mut others = self.members().into_iter().filter(|other| *other != node).peekable();
@@ -50,8 +50,8 @@ impl World {
         self.after(delay, Action::Boot(node));
     }
 
-    /// Ends a process that has met a witness. Without self-healing, the operator follows its advice,
-    /// and replaces the member.
+    /// Ends a process that has met a witness. Without self-healing, the operator follows its
+    /// advice, and replaces the member.
     pub(crate) fn handle_lost_identity(&mut self, node: usize) {
         let id = self.nodes[node].identity.metadata.node_id;
         // A run with operator errors is judged by its outcome, since volumes come and go.
