@@ -5,7 +5,7 @@
 //! recorded, which costs nothing.
 //!
 //! etcd applies no entry while it computes a hash. So a member of etcd is asked only for a hash
-//! that it has recorded, unless the database is [small](SMALL_BYTES) and a difference was found.
+//! that it has recorded, unless the database is [small](SMALL_BYTES) and its vote is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -214,7 +214,8 @@ impl Comparator {
 
     /// Whether members of etcd are asked to compute a hash.
     fn asks_etcd(&self, view: LocalView<'_>) -> bool {
-        view.is_small() && (self.suspicion.is_some() || self.standing.is_contradicted())
+        let is_in_doubt = self.suspicion.is_some() || self.standing.is_contradicted();
+        view.is_small() && (is_in_doubt || view.needs_etcd())
     }
 
     /// Whether a comparison shows a new tie, so that the owner must set

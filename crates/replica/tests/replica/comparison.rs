@@ -255,3 +255,20 @@ fn a_member_among_those_of_etcd_stops_retrying() {
     }
     assert_eq!((comparisons, comparator.standing()), (3, Standing::Sound));
 }
+
+#[test]
+fn etcd_hashes_only_a_small_database_and_only_if_the_majority_needs_it() {
+    let database = Database::new();
+    let cluster = &cluster();
+    let reader = &database.store.reader();
+    for (etcd_ids, database_bytes, is_asked) in
+        [(&[2, 3][..], 1 << 20, true), (&[2], 1 << 20, false), (&[2, 3], LARGE_BYTES, false)]
+    {
+        let etcd = PeerRelease::Other(Version::CLUSTER_MIN);
+        let releases = &etcd_ids.iter().map(|id| (*id, etcd)).collect();
+        let uptime = Duration::ZERO;
+        let view = LocalView { uptime, cluster, releases, connected: 3, reader, database_bytes };
+        let plan = Comparator::new(Standing::Unverified).plan(Purpose::Newest, view);
+        assert_eq!(plan.map(|plan| plan.asks_etcd), Some(is_asked), "{etcd_ids:?}");
+    }
+}
