@@ -265,6 +265,11 @@ impl Replica {
                         Some((self.options.change_ticks, Box::new(message)));
                     return;
                 }
+                if message.msg_type == MessageType::Prop
+                    && self.proposes_removal_of_last_voter(&message)
+                {
+                    return;
+                }
                 // Raft rejects other invalid messages, without any effect.
                 if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {
                     out.push(Effect::Fatal(err));

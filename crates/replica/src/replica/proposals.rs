@@ -72,7 +72,9 @@ impl Replica {
         {
             return;
         }
-        if let Some((_, message)) = self.deferred_conf_change.take() {
+        if let Some((_, message)) = self.deferred_conf_change.take()
+            && !self.proposes_removal_of_last_voter(&message)
+        {
             // A former leader forwards it. If Raft rejects it, the client's request times out.
             let _ = self.node.step(Message { from: self.options.id, ..*message });
         }
@@ -81,10 +83,28 @@ impl Replica {
                 if let Some(rejection) = self.promote(&proposal.change) {
                     reject(vec![proposal.change.id], rejection, out);
                 }
+            } else if self.removes_last_voter(&proposal.change) {
+                reject(vec![proposal.change.id], api::Error::MemberNotEnoughStarted, out);
             } else if self.node.propose_conf_change(&proposal.change).is_err() {
                 return self.pending_conf_changes.push_front((ticks, proposal));
             }
         }
+    }
+
+    /// Whether a change would leave this leader's cluster without a voter. Its proposer has checked
+    /// that, but perhaps before another removal. Apply would reject it, but etcd panics at it.
+    fn removes_last_voter(&self, change: &raft::ConfChange) -> bool {
+        change.change_type == raft::ConfChangeType::RemoveNode
+            && self.is_leader()
+            && super::voters(&self.node).map(|(id, _)| id).eq([change.node_id])
+    }
+
+    /// Whether a follower's proposal has a change that [removes the last
+    /// voter](Self::removes_last_voter).
+    pub(super) fn proposes_removal_of_last_voter(&self, message: &Message) -> bool {
+        let changes = message.entries.iter().filter(|entry| entry.entry_type.is_conf_change());
+        let mut changes = changes.flat_map(|entry| raft::ConfChange::decode(entry.data.clone()));
+        changes.any(|change| self.removes_last_voter(&change))
     }
 
     /// Whether membership changes wait because no entry of the current term is applied yet. Writes

@@ -6,7 +6,7 @@ use raft::{
 };
 use replica::{Boot, ConfProposal, Effect, Event};
 
-use super::{from, leader, persists, run, step};
+use super::{elect, from, leader, member_of, options, persists, run, step};
 
 fn change(change_type: ConfChangeType, node_id: u64) -> ConfChange {
     ConfChange { change_type, node_id, ..ConfChange::default() }
@@ -16,11 +16,14 @@ fn propose(change: ConfChange) -> Event {
     Event::ProposeConfChange(ConfProposal { change, needs_ready_learner: false })
 }
 
+fn stored(index: u64) -> Event {
+    Event::Peer(Message { index, ..from(2, MessageType::AppResp, 2) })
+}
+
 /// Quorums of configurations that are two changes apart need not intersect.
 #[test]
 fn no_change_enters_the_log_while_a_committed_one_waits_for_apply() {
     let mut leader = leader(7);
-    let stored = |index| Event::Peer(Message { index, ..from(2, MessageType::AppResp, 2) });
     run(&mut leader, stored(2));
     run(&mut leader, Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None });
     run(&mut leader, propose(change(ConfChangeType::AddNode, 4)));
@@ -65,5 +68,37 @@ fn a_member_is_not_alone_if_its_wal_may_add_others() {
     }
     for boot in [new(&[1, 2]), Boot::Join, restart(&[], 0), restart(&[1], 1), restart(&[1, 2], 2)] {
         assert!(!boot.is_alone(), "{boot:?}");
+    }
+}
+
+/// Each of two voters is removed, and each removal was checked while there were two. A learner that
+/// runs etcd would panic at the second entry.
+#[test]
+fn the_removal_of_the_last_voter_stays_out_of_the_log() {
+    let removal = |id| change(ConfChangeType::RemoveNode, id);
+    let data = removal(1).encode_to_vec().into();
+    let entries = vec![Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() }];
+    let forwarded = Message { entries, ..from(2, MessageType::Prop, 0) };
+    for (is_local, is_early) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut leader = elect(member_of(options(1, 7), &[1, 2], &[3]));
+        run(&mut leader, stored(2));
+        run(&mut leader, Event::Applied { index: 2, conf_changes: Vec::new(), snapshot: None });
+        run(&mut leader, propose(removal(2)));
+        run(&mut leader, stored(3));
+        let conf_changes = vec![(3, removal(2).to_v2())];
+        let mut events = [
+            Event::Applied { index: 3, conf_changes, snapshot: None },
+            if is_local { propose(removal(1)) } else { Event::Peer(forwarded.clone()) },
+        ];
+        if is_early {
+            events.reverse();
+        }
+        let effects: Vec<_> =
+            events.into_iter().flat_map(|event| step(&mut leader, event)).collect();
+        let is_refusal = |effect: &Effect| {
+            matches!(effect, Effect::Refused(_, api::Error::MemberNotEnoughStarted))
+        };
+        assert_eq!(effects.iter().any(is_refusal), is_local, "{effects:?}");
+        assert!(persists(effects).iter().all(|persist| persist.entries.is_empty()));
     }
 }
