@@ -1,5 +1,7 @@
 //! Queries the members of a running cluster about a member that has no WAL yet.
 
+mod member_list;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -40,6 +42,11 @@ pub(crate) fn join(
     let existing_cluster = block_on(fetch_cluster(&urls, long_timeout_client, true))
         .map_err(LaunchError::resources)?
         .map_err(|err| LaunchError::ClusterUnreachable(err.to_string()))?;
+    let members_at = async |url: &str| peer_client().members(url).await.ok();
+    let count = cluster.members().len();
+    let existing_cluster =
+        block_on(member_list::up_to_date(existing_cluster, count, &urls, members_at))
+            .map_err(LaunchError::resources)?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing_cluster));
     cluster.assign_ids(&existing_cluster, &names).map_err(|err| {
         log_membership_mismatch(config, &existing_cluster);
