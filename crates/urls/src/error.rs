@@ -73,7 +73,7 @@ pub enum InitialError {
     },
     /// The peer URLs of several members resolve to the same addresses.
     #[error(
-        "PeerURLs: existing member ({id:x}, [{urls}]) cannot be told from another with the same addresses; write the peer URLs in --initial-cluster as `etcdctl member list` shows them"
+        "PeerURLs: existing member ({id:x}, [{urls}]) cannot be told from another with the same addresses; write the peer URLs in --initial-cluster exactly as the running cluster has them"
     )]
     Ambiguous {
         /// One of these members.
