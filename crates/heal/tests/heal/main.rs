@@ -182,10 +182,7 @@ fn a_member_whose_wal_may_be_elsewhere_is_not_replaced() {
     for files in [empty_files(), other_wal_dir] {
         put_a_key(&files, EntryId { term: 2, index: 20 });
         let step = recovery(files, 1).step(&round_with(&peer_report(true, PeerHash::Compacted)));
-        assert!(
-            matches!(step, Ok(Step::Refuse(heal::HealRejection::WalElsewhere(None)))),
-            "{step:?}"
-        );
+        assert!(matches!(step, Ok(Step::Refuse(HealRejection::WalElsewhere(None)))), "{step:?}");
     }
 }
 
