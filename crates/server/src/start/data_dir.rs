@@ -72,7 +72,7 @@ pub(crate) fn load<D: Disk>(
 
 fn announce_repairs<D: Disk>(accepted: &Accepted, dir: &DataDir<D>) {
     if let Some(error) = accepted.unused_database() {
-        warn!(path = %dir.database_path().display(), %error, "removing the database of an interrupted first start");
+        warn!(path = %dir.database_path().display(), %error, "renaming the database of an interrupted first start to db.broken");
     }
     if accepted.has_outrun_wal() {
         warn!(
