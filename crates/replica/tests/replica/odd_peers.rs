@@ -307,7 +307,6 @@ impl Peer {
 fn no_message_or_snapshot_of_a_peer_stops_a_member_or_its_next_start() {
     let mut installed = 0;
     for seed in 0..SEEDS {
-        println!("seed {seed}");
         let mut peer = Peer(TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]));
         let history = History::bootstrapped(&[1, 2, 3]).puts("ab", "1");
         let is_joining = seed % 3 == 0;

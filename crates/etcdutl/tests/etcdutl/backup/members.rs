@@ -13,11 +13,19 @@ use testkit::{PATIENCE, eventually_async, listen};
 
 use super::support::{BackupProcess, Setup, wait_for};
 
-/// Starts three members. The RPCs of the setup go to the last of them.
+/// Starts three members, of which one can have a wrong value and still serve. A fourth voter is
+/// down, so two are no majority, and the WAL has that value, so it does not decide either. The RPCs
+/// of the setup go to the third member.
 fn start_cluster(setup: &mut Setup) -> TestCluster {
-    let cluster = TestCluster::start(3).expect("a cluster");
+    let mut cluster = TestCluster::start(4).expect("a cluster");
+    cluster.stop(3);
     setup.endpoint = cluster.address(2);
-    setup.call(async |client| client.get("k").await);
+    setup.call(async |client| {
+        let never = Compare::version("k", Comparison::Less, 0);
+        let txn = client.txn().when(never).then(Put::new("k", "EVIL-VALUE"));
+        eventually_async("a write", async || txn.clone().await.is_ok()).await;
+        Ok(())
+    });
     cluster
 }
 
