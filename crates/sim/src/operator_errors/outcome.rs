@@ -17,7 +17,8 @@ const SETTLE_MIN: u64 = 3 * SECOND;
 /// A run in which some member does not serve ends after this long, unless self-healing is still at
 /// work.
 const SETTLE_IDLE: u64 = 5 * SECOND;
-/// Without a quorum the members get longer, since they return one at a time.
+/// Without a quorum the members get longer, since they return one at a time, and a restored one may
+/// wait for a request timeout before it votes.
 const SETTLE_WITHOUT_QUORUM: u64 = 10 * SECOND;
 const SETTLE_MAX: u64 = 60 * SECOND;
 /// The timeout of a write that probes whether a member serves.
@@ -300,7 +301,7 @@ impl World {
             let idle_since = busy_until.unwrap_or(0).max(end + self.operator.start_delay);
             let idle_since = idle_since.max(self.operator.busy_until);
             let wait = match serving.len() {
-                0 if self.nodes.iter().any(Node::is_recovering) => SETTLE_WITHOUT_QUORUM,
+                0 => SETTLE_WITHOUT_QUORUM,
                 _ if serving == expected && self.plan.heals() => SETTLE_MIN,
                 _ if serving == expected => 0,
                 _ => SETTLE_IDLE,
