@@ -83,8 +83,17 @@ impl World {
         host.comparisons =
             Some(ComparisonTask { comparator, marker, started_at: self.now, round: None });
         let incarnation = host.incarnation;
-        self.publish_standing(node, Standing::Unverified);
+        self.publish_stored_standing(node);
         self.after(STEP_INTERVAL, Action::Compare { node, incarnation });
+    }
+
+    /// Tells consensus that a new process starts outvoted. That verdict was checked when it came.
+    /// It may outlast a repair, if the process ended before it had removed the marker.
+    pub(crate) fn publish_stored_standing(&mut self, node: usize) {
+        if self.nodes[node].standing() == Standing::Outvoted {
+            self.trace.log(self.now, || format!("m{node} starts outvoted"));
+            self.send_event(node, Event::Compared(Standing::Outvoted));
+        }
     }
 
     /// Tells consensus what it needs to know of a change since `previous`, and checks that no

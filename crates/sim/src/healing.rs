@@ -243,7 +243,7 @@ impl World {
             process.history = Some(history);
             let promoter = Promoter::default();
             self.start_task(node, HealingTask::Running { monitor, promoter, started_at: self.now });
-            self.publish_standing(node, Standing::Unverified);
+            self.publish_stored_standing(node);
         } else if is_corrupted && !matches!(start, Start::Forced) {
             self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
