@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use metrics::Metrics;
 use platform::{Clock, Disk, Layered, OsClock};
-pub(crate) use replica::DiskInput;
 use replica::{
-    DiskError, DiskProgress, DiskWriter, Event, LogStep, LogWriter, Preallocation, PurgeOptions,
+    DiskError, DiskInput, DiskProgress, DiskWriter, Event, LogStep, LogWriter, Preallocation,
+    PurgeOptions,
 };
 use rpc::SharedTask;
 use tokio::sync::mpsc::error::TrySendError;
