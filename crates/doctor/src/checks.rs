@@ -133,6 +133,12 @@ impl<'a> Cluster<'a> {
         other.map_or_else(|| self.command(args), |node| node.command(args))
     }
 
+    /// Whether the voters that answer keep their quorum if one of them stops.
+    fn can_spare_a_voter(&self) -> bool {
+        let answering = self.voters().filter(|voter| voter.observation.is_ok()).count();
+        cluster::is_majority(answering.saturating_sub(1), self.voters().count())
+    }
+
     /// What to do instead of replacing any data, if a member runs a newer release. Its hashes and
     /// alarms may mean something else.
     fn newer_release_remedy(&self) -> Option<String> {
@@ -192,11 +198,19 @@ impl<'a> Cluster<'a> {
                 "# Start it with the variables that this prints. The doctor then prints the command that promotes it."
             }
         };
+        let name = member.name();
+        let is_spare = member.entry.is_learner || self.can_spare_a_voter();
+        if !is_spare && self.voters().any(|voter| voter.observation.is_err()) {
+            steps.push(format!(
+                "# Keep {name} running, since the quorum needs its vote. First start or replace the voters that do not answer, and run the doctor again."
+            ));
+            return steps;
+        }
         steps.extend([
-            format!(
-                "# If the others are right, stop {}, and move its data directory aside.",
-                member.name()
-            ),
+            match is_spare {
+                true => format!("# If the others are right, stop {name}, and move its data directory aside."),
+                false => format!("# If the others are right, remove {name} while it runs, and then move its data directory aside."),
+            },
             other_voter.command(&format!("member remove {:x}", member.entry.id)),
             other_voter.command(&format!(
                 "member add --learner --peer-urls={peer_urls} -- {}",

@@ -106,7 +106,7 @@ pub enum Blocker {
          members of etcd, which cannot show their history, a wrong hash looks the same. Check \
          whether the others run on empty, restored or outdated volumes, and give them their data back. If this member has the \
          right data and they cannot get it, stop them, and restart this one with --force-new-cluster. If they have the right \
-         data, stop this member, move its data directory away, and start it again"
+         data and a quorum without this member, stop it, move its data directory away, and start it again"
     )]
     OtherHistory,
     /// The member's data has proved correct, although a majority has different data.
@@ -248,8 +248,8 @@ fn taken_over(MemberWords { peer_urls, name, .. }: &MemberWords) -> String {
 fn unproven(MemberWords { dir_args, .. }: &MemberWords) -> String {
     format!(
         "this member cannot prove that the other members have all of its data, so it keeps that data. If they are damaged, \
-         too, move nothing away: stop this member, and run `etcdutl backup repair STORE --data-dir {dir_args}`. If they are sound and have the right data, \
-         stop this member, move its data directory away, and start it again"
+         too, move nothing away: stop this member, and run `etcdutl backup repair STORE --data-dir {dir_args}`. If they are sound, have the right data and a quorum without this member, \
+         stop it, move its data directory away, and start it again"
     )
 }
 

@@ -14,7 +14,8 @@ use crate::Donor;
 #[derive(Debug)]
 pub enum Event {
     /// A message from another member to this one. It is not of a local type, and its sender was not
-    /// removed. If it is a snapshot, its database is saved.
+    /// removed. If it is a snapshot and the owner [has a database](Owner::has_database), that is
+    /// saved.
     Message(Message),
     /// A message to this member may have been lost, and the next ones may be lost too.
     Unreachable(u64),
@@ -86,6 +87,11 @@ pub trait Owner: Send + Sync + 'static {
     /// Takes the handshake metadata ([`Owner::introduction`]) of a member whose snapshot begins to
     /// arrive. It is empty if the member has none.
     fn expect_snapshot(&self, _handshake_metadata: &[u8]) {}
+
+    /// Whether each snapshot must come with a database. Otherwise its message has the whole state.
+    fn has_database(&self) -> bool {
+        false
+    }
 
     /// Checks the complete `database` of a snapshot, whose sender has this handshake metadata.
     /// Returns the message for Raft, under whose index the database is saved. Unlike the other

@@ -92,7 +92,7 @@ impl Shared {
     /// Like [`Shared::deliver_any`], for a message that came without a database.
     pub(crate) fn deliver(&self, message: Message) -> MessageOutcome {
         // DIFF(etcd): etcd records such a snapshot, and then panics at each start.
-        if message.msg_type == MessageType::Snap {
+        if message.msg_type == MessageType::Snap && self.owner.has_database() {
             return MessageOutcome::Rejected(Rejected::NoDatabase);
         }
         self.deliver_any(message)

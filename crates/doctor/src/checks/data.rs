@@ -27,7 +27,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
         if node.member.observation.as_ref().is_ok_and(is_outvoted) {
             results.add_finding(
                 Critical,
-                format!("{} has stopped serving, because a majority has other data", node.name()),
+                format!("{} has stopped serving, because its data is wrong", node.name()),
                 std::mem::take(&mut errors),
                 cluster.replacement_steps(node.member),
             );
@@ -191,6 +191,15 @@ fn report_difference<T: PartialEq>(
     let is_voter = |id: u64| cluster.voters().any(|voter| voter.entry.id == id);
     let votes = values.iter().filter(|(id, _)| is_voter(*id)).map(|(id, value)| (*id, value));
     let Some(majority_value) = majority(votes, cluster.voters().count()) else {
+        let is_stopped = |id: u64| {
+            let member = cluster.members.iter().find(|member| member.entry.id == id);
+            member.is_some_and(|member| member.observation.as_ref().is_ok_and(is_outvoted))
+        };
+        let mut serving = values.iter().filter(|(id, _)| !is_stopped(*id)).map(|(_, value)| value);
+        // The check of the alarms has the steps for a member that has stopped serving.
+        if serving.next().is_some_and(|first| serving.all(|value| value == first)) {
+            return true;
+        }
         results.add_finding(
             Critical,
             "the members have different data",

@@ -32,7 +32,10 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
                     cluster.command(&format!("member remove {id:x}")),
                 ],
             );
-        } else if member.entry.is_learner && standby::is_standby(member) != Some(true) {
+        } else if member.entry.is_learner
+            && standby::is_standby(member) != Some(true)
+            && !member.observation.as_ref().is_ok_and(crate::state::is_outvoted)
+        {
             let promotion = cluster.command(&format!("member promote {id:x}"));
             let remedy = match standby::is_standby(member) {
                 Some(_) => ["# Only if it is meant to vote:".to_owned(), promotion],

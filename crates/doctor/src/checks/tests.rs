@@ -820,3 +820,22 @@ fn no_remedy_replaces_the_data_of_a_newer_release() {
         }
     }
 }
+
+#[test]
+fn a_member_with_wrong_data_is_replaced_only_if_the_quorum_can_spare_it() {
+    for (letters, is_replaced) in
+        [("vvv", true), ("vvV", false), ("vvvvV", true), ("vlv", true), ("vv", true)]
+    {
+        let mut state = cluster_of(letters);
+        let observation = member(&mut state, 2).observation.as_mut().expect("observed");
+        observation.last.metrics = parse_metrics("etcd_server_data_outvoted 1");
+        observation.first.status.header.as_mut().expect("a header").revision += 1;
+        observation.last.status.header.as_mut().expect("a header").revision += 1;
+        let remedy = finding_about(&state, "m2 has stopped serving").remedy;
+        assert_eq!(remedy.contains("member remove 2"), is_replaced, "{letters}: {remedy}");
+        assert_eq!(remedy.contains("Keep m2 running"), !is_replaced, "{letters}: {remedy}");
+        let findings = report(&state).findings;
+        assert!(findings.iter().all(|finding| !finding.remedy.contains("No majority agrees")));
+        assert!(findings.iter().all(|finding| !finding.summary.contains("m2 is a learner")));
+    }
+}

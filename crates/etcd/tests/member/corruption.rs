@@ -136,12 +136,14 @@ fn a_member_with_other_data_serves_none_until_it_is_repaired() {
 
 #[test]
 fn the_wal_decides_a_tie() {
-    let (mut cluster, altered) = altered(Cluster::start("tie", 3, &[]));
-    let running = cluster.running();
-    cluster.take(running[0]).terminate();
-    cluster.run(altered, 3);
-    assert_stopped(cluster.server(altered));
-    cluster.put(running[1], "written");
+    for flags in [&[][..], &["--self-heal"]] {
+        let (mut cluster, altered) = altered(Cluster::start("tie", 3, flags));
+        let running = cluster.running();
+        cluster.take(running[0]).terminate();
+        cluster.run(altered, 3);
+        assert_stopped(cluster.server(altered));
+        cluster.put(running[1], "written");
+    }
 }
 
 #[test]

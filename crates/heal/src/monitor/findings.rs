@@ -6,7 +6,7 @@ use std::io;
 use cluster::Cluster;
 use known_bugs::known_bug;
 use platform::Disk;
-use replica::comparison::Verdict;
+use replica::comparison::{Verdict, find_unlogged_put};
 
 use super::{Action, Alarm, MemberState, Monitor, RESUME_BACKOFF, RESUME_DOUBLINGS_MAX};
 use crate::hash_check::may_change_by_compaction;
@@ -17,6 +17,7 @@ const NO_MAJORITY_ALARM: &str = "the hashes differ, and none has a majority. Sta
                         damaged members with `etcdctl endpoint hashkv --cluster --rev REVISION` and a backup. Remove each with \
                         `etcdctl member remove` while it still runs, and then add it again with an empty data directory";
 const HASH_CHANGED: &str = "revisions that an audit has confirmed have another hash now";
+const UNLOGGED_PUT: &str = "it has a value that its WAL does not have";
 const DRY_RUN_ADVICE: &str =
     "with --self-heal and no dry run, this member would now be repaired or replaced";
 const JOURNAL_UNWRITABLE: &str = "this member cannot write its journal, so it cannot heal yet. Free some space on its disk, or repair the disk";
@@ -131,20 +132,28 @@ impl<D: Disk> Monitor<D> {
         let _ = self.marker.update(self.comparator.standing());
     }
 
-    /// Adds corruption that was detected outside a hash check, or by a change of a confirmed hash.
+    /// Adds corruption that was detected outside a hash check, by a change of a confirmed hash, or
+    /// in a tie by the WAL.
     fn add_other_corruption(&mut self, state: MemberState<'_>, hash_check: &mut HashCheck) {
         let other_corruption = self.corruption_outside_hash_checks(state);
         if hash_check.damage.is_none() {
             hash_check.damage = other_corruption.map(str::to_owned);
         }
         self.is_corrupted = hash_check.damage.is_some();
-        let is_undecided = matches!(
-            hash_check.evaluate(state.cluster),
-            HashCheckResult::Unknown | HashCheckResult::Disputed
-        );
+        let result = hash_check.evaluate(state.cluster);
+        let is_undecided = matches!(result, HashCheckResult::Unknown | HashCheckResult::Disputed);
         if is_undecided && self.confirmed_hash().is_some_and(|hash| hash_check.has_changed(hash)) {
             hash_check.damage = Some(HASH_CHANGED.to_owned());
+        } else if result == HashCheckResult::Disputed && self.has_unlogged_put(state, hash_check) {
+            hash_check.damage = Some(UNLOGGED_PUT.to_owned());
         }
+    }
+
+    fn has_unlogged_put(&self, state: MemberState<'_>, hash_check: &HashCheck) -> bool {
+        let applied = state.history.last_index().max(hash_check.own.index);
+        let find =
+            |revision| find_unlogged_put(self.marker.files(), state.reader, revision, applied);
+        hash_check.hashes.first().and_then(|hash| find(hash.revision)).is_some()
     }
 
     /// Whether voters of another history have all of this member's data, so that it can give way to

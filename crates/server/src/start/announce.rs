@@ -180,7 +180,7 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
 
 /// Logs that `--force-new-cluster` is left over from the last start.
 pub(crate) fn spent_force_flag(config: &Config) {
-    info!(
+    warn!(
         path = %config.files().state_path(StateFile::Forced).display(),
         advice = "to force a new cluster again, stop this member, delete that file, and start it. A start without the flag also deletes the file",
         "ignoring --force-new-cluster, which acts once, and was already set at the last start"

@@ -265,6 +265,10 @@ impl Owner for EventReceiver {
         }
     }
 
+    fn has_database(&self) -> bool {
+        true
+    }
+
     fn check_snapshot(
         &self,
         message: raft::Message,

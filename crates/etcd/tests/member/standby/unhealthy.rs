@@ -112,12 +112,16 @@ fn a_standby_with_other_data_stops_no_start_raises_no_alarm_and_is_not_promoted(
     voter.wait_for_text("finished peer corruption check");
     cluster.insert(0, voter);
     let series = format!(r#"etcd_server_learner_data_differs{{server_id="{id:x}"}}"#);
-    let is_shown = || cluster.server(0).metrics().contains_key(&series);
-    eventually("the metric", &is_shown);
+    let is_shown = |cluster: &Cluster| cluster.server(0).metrics().contains_key(&series);
+    eventually("the metric", || is_shown(&cluster));
     assert_eq!(alarms(&cluster, 0), []);
 
     let rejection = run(&cluster, 0..1, &format!("member promote {id:x}")).expect_err("a refusal");
     assert_contains(&rejection, "can only promote a learner member which is in sync");
+    // Its log is still complete, but it can no longer report its data.
+    cluster.take(1).terminate();
+    let rejection = run(&cluster, 0..1, &format!("member promote {id:x}")).expect_err("a refusal");
+    assert_contains(&rejection, "can only promote a learner member which is in sync");
     run(&cluster, 0..1, &format!("member remove {id:x}")).expect("a removal");
-    assert!(!is_shown());
+    assert!(!is_shown(&cluster));
 }

@@ -54,14 +54,14 @@ impl PeerRequests {
                 "local-member-id" = id,
                 "local-member-name" = name,
                 advice = format!(
-                    "replace this member: run `etcdctl member remove {id}`, and add it again with an empty data directory; see docs/tasks/corrupt.md"
+                    "keep this member running, since it still votes. Start or replace any voter that is down. Then run `etcdctl member remove {id}`, and add this member again with an empty data directory; see docs/tasks/corrupt.md"
                 ),
                 "this member's data differs from that of a majority; it neither serves nor leads, and keeps its files"
             ),
             Standing::Disputed => error!(
                 "local-member-id" = id,
                 "local-member-name" = name,
-                advice = "start or replace the voters that are missing, so that a majority decides; see docs/tasks/corrupt.md",
+                advice = "start the voters that are down, so that a majority decides. If their data is lost, compare the keys, and remove the member that is wrong; see docs/tasks/corrupt.md",
                 "the members have different data, and no majority decides; this member sends no snapshots"
             ),
             Standing::Sound if previous.is_contradicted() => {
@@ -71,8 +71,8 @@ impl PeerRequests {
         }
     }
 
-    /// Fails if a learner has other data than the voters, or is still comparing it. One that does
-    /// not respond is left to the check of its log.
+    /// Fails if a learner has other data than the voters, is still comparing it, or does not
+    /// respond.
     pub(crate) async fn check_learner_data(&self, id: u64) -> Result<(), Error> {
         let cluster = self.state.cluster();
         let Some(learner) = cluster.member(id).filter(|member| member.is_learner) else {
@@ -80,7 +80,7 @@ impl PeerRequests {
         };
         let peer_client = PeerHttpClient::new(&self.tls, self.limits.short_request());
         let deadline = Instant::now() + peer_client.timeout;
-        let mut standing = Standing::Sound;
+        let mut standing = Standing::Unverified;
         while is_connected(&self.state, id)
             && let Ok(response) = peer_client.version_of(learner, false).await
         {
@@ -94,7 +94,7 @@ impl PeerRequests {
         {
             "its data differs from that of the voters; replace it as docs/tasks/corrupt.md says"
         } else if standing == Standing::Unverified {
-            "it has not compared its data yet; try again"
+            "it does not respond, or has not compared its data yet; try again while it runs"
         } else {
             return Ok(());
         };

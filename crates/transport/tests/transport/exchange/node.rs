@@ -44,6 +44,10 @@ pub(crate) struct Recorder {
 }
 
 impl Owner for Recorder {
+    fn has_database(&self) -> bool {
+        true
+    }
+
     fn event(&self, event: Event) -> Option<Event> {
         if self.is_full.load(Ordering::Relaxed) {
             return Some(event);
