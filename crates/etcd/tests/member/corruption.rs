@@ -81,6 +81,7 @@ pub(crate) fn assert_stopped(server: &Server) {
             matches!(&failure, Some(Failure::Status(14, text)) if text.contains(REASON));
         assert!(is_refused, "{failure:?}");
     }
+    assert!(server.page_with("/readyz", 503).contains("[-]data_corruption failed"));
     for path in ["/health", "/readyz"] {
         assert!(server.page_with(path, 503).contains(REASON));
     }

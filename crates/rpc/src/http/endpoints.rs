@@ -293,7 +293,8 @@ impl Shared {
     /// Waits until the member's [request filter](standby::RequestFilter) admits the
     /// request, or says why it does not.
     async fn check_gate(&self, requirement: Requirement) -> Result<(), String> {
-        if requirement != Requirement::Nothing && self.state.is_outvoted() {
+        // The health checks report this themselves, in etcd's formats.
+        if requirement == Requirement::LocalData && self.state.is_outvoted() {
             return Err(crate::member::outvoted::OUTVOTED.to_owned());
         }
         match self.state.gate().judge(requirement) {

@@ -118,7 +118,9 @@ pub(super) fn different_data(fixture: &mut Fixture) -> Result {
     fixture.cluster.stop(2)?;
     alter(&fixture.cluster.member(2).dir)?;
     fixture.cluster.launch(2, &[])?;
-    fixture.expect_finding("alarms", "critical", "c has stopped serving")?;
+    if !fixture.is_etcd() {
+        fixture.expect_finding("alarms", "critical", "c has stopped serving")?;
+    }
     let finding = fixture.expect_finding("hashes", "critical", "the data of c differs")?;
 
     let alarm = |action: &str| {
@@ -139,10 +141,16 @@ pub(super) fn different_data(fixture: &mut Fixture) -> Result {
 
     // The steps of the remedy that are comments, around those that are commands.
     let remedy = text(&finding, "remedy");
-    let commands = remedy.lines().filter(|line| !line.starts_with('#'));
+    let mut commands = remedy.lines().filter(|line| !line.starts_with('#'));
+    let is_saved = if fixture.is_etcd() {
+        fixture.run_remedy(&serde_json::json!({ "remedy": commands.next() }))?;
+        fixture.dir.join(format!("{id:x}.db")).exists()
+    } else {
+        remedy.contains("copy its data directory")
+    };
     fixture.case(
-        "the remedy keeps the member's data",
-        remedy.contains("copy its data directory").then_some(()).ok_or(remedy.to_owned()),
+        "the remedy saves the member's data first",
+        is_saved.then_some(()).ok_or(remedy.to_owned()),
     )?;
     fixture.cluster.stop(2)?;
     std::fs::remove_dir_all(&fixture.cluster.member(2).dir).map_err(|e| e.to_string())?;

@@ -155,6 +155,11 @@ impl Fixture {
         WAIT.until(line, || self.etcdctl(&args)?.success(line))
     }
 
+    /// Whether the server is a release of etcd.
+    pub(super) fn is_etcd(&self) -> bool {
+        self.server.starts_with("3.")
+    }
+
     /// Whether the server is a release of etcd that is not safe beside ours.
     pub(super) fn is_unsafe(&self) -> bool {
         matches!(self.server, "3.4" | "3.5")

@@ -11,6 +11,7 @@ use standby::Requirement;
 
 use super::{HttpResponse, Shared, TEXT, error, nosniff, query_values};
 use crate::Redundancy;
+use crate::member::outvoted::OUTVOTED;
 
 /// How long the check `redundancy` waits for the other members.
 const REDUNDANCY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -64,10 +65,17 @@ impl Check {
                 let corrupt = i32::from(AlarmType::Corrupt);
                 let is_active =
                     shared.state.alarms.read().iter().any(|alarm| alarm.alarm == corrupt);
-                if is_active { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
+                if is_active {
+                    Err("alarm activated: CORRUPT".to_owned())
+                } else {
+                    check_standing(shared)
+                }
             }
             Self::SerializableRead => read(shared),
-            Self::LinearizableRead => linearizable_read(shared).await,
+            Self::LinearizableRead => {
+                check_standing(shared)?;
+                linearizable_read(shared).await
+            }
             Self::NonLearner => {
                 let is_learner = shared.state.is_regular_learner();
                 if is_learner { Err("not supported for learner".to_owned()) } else { Ok(()) }
@@ -75,6 +83,11 @@ impl Check {
             Self::Redundancy => await_redundancy(shared).await,
         }
     }
+}
+
+/// Fails if a majority contradicts this member's data.
+fn check_standing(shared: &Shared) -> Result<(), String> {
+    if shared.state.is_outvoted() { Err(OUTVOTED.to_owned()) } else { Ok(()) }
 }
 
 async fn await_redundancy(shared: &Shared) -> Result<(), String> {
@@ -142,10 +155,14 @@ pub(super) async fn health(shared: &Shared, query: &str) -> HttpResponse {
     let excluded: Vec<String> = query_values(query, "exclude").collect();
     let is_serializable = query_values(query, "serializable").next().as_deref() == Some("true");
     // The serializable form also serves as a liveness probe, which must pass during a long startup.
-    let is_fenced = shared.state.is_superseded() || shared.state.is_outvoted();
-    let requirement =
-        if is_serializable && !is_fenced { Requirement::Nothing } else { Requirement::Service };
-    let reason = if let Err(denial) = shared.check_gate(requirement).await {
+    let requirement = if is_serializable && !shared.state.is_superseded() {
+        Requirement::Nothing
+    } else {
+        Requirement::Service
+    };
+    let reason = if let Err(denial) =
+        check_standing(shared).and(shared.check_gate(requirement).await)
+    {
         denial
     } else if let Some(alarm) = active_alarm(shared, &excluded) {
         alarm.to_owned()
