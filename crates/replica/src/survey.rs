@@ -70,6 +70,6 @@ impl<D: Disk> Survey<D> {
 }
 
 /// The consistent index of a database; 0 if it cannot be read.
-fn applied_index(file: &ReadTx) -> u64 {
+pub(crate) fn applied_index(file: &ReadTx) -> u64 {
     ConsistentIndex::of_file(file).map_or(0, |applied| applied.index)
 }

@@ -11,7 +11,7 @@ use super::force::{ForceError, force_new_cluster};
 use super::start::Start;
 use super::state::State;
 use crate::data_dir::{DataDir, StateFile};
-use crate::survey::{Accepted, Access, CatchUp, Continuation, Locked, Refusal};
+use crate::survey::{Accepted, Access, CatchUp, Continuation, Locked, Refusal, applied_index};
 use crate::{DIR_MODE, FILE_MODE};
 
 /// A data directory that is locked, and on which the member may start.
@@ -78,6 +78,16 @@ pub fn judge<D: Disk>(locked: &Locked<D>, start: &Start) -> Result<Accepted, Err
         }
         other => Error::Refused(other),
     })?;
+    // As in etcd, only an ordinary start continues from a database that is ahead of its WAL.
+    if let Some(Continuation { wal, database: Some(file), has_outrun_wal: true, .. }) =
+        &accepted.continuation
+    {
+        let commit = applied_index(file);
+        let last = wal.last().index;
+        if commit > last {
+            return Err(ForceError::CommitBeyondLog { commit, last }.into());
+        }
+    }
     // If the files must catch up with each other first, the start is checked only after that.
     if let Some(Continuation { wal, database: Some(file), catch_up, has_outrun_wal: false }) =
         &accepted.continuation

@@ -80,6 +80,15 @@ fn a_database_that_etcd_has_left_ahead_of_its_wal_becomes_a_snapshot() {
 }
 
 #[test]
+fn a_database_ahead_of_its_wal_can_be_forced_only_after_an_ordinary_start() {
+    let state = HardState { term: 2, vote: 2, commit: 3 };
+    let disk = with_wal(database_of(Some(RELEASES[1]), 7), state, &history().entries[..5]);
+    assert!(matches!(open(&disk, &Start::Forced), Err(Error::Force(_))));
+    assert_continues_at(&disk, 7);
+    assert!(open(&disk, &Start::Forced).is_ok());
+}
+
+#[test]
 fn entries_that_etcd_was_about_to_overwrite_are_dropped() {
     // The uncommitted entries may have an earlier or a later term than those that replace them.
     for stale_term in [3, 5] {
