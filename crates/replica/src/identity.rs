@@ -106,6 +106,9 @@ enum Status {
     Silent,
     /// It has answered this many times in a row that it has not seen the member run.
     Unaware(u32),
+    /// It has rejected this member's certificate this many times in a row. It will never answer,
+    /// but may dial this member, which is enough for Raft. So it may lead, but gets no vote.
+    Rejecting(u32),
     Witness,
 }
 
@@ -277,6 +280,17 @@ impl IdentityCheck {
         }
     }
 
+    /// Takes the result of an [`Effect::QueryMembers`] that the peer has rejected.
+    pub(crate) fn record_rejection(&mut self, from: u64) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        peer.queries_in_flight = peer.queries_in_flight.saturating_sub(1);
+        peer.status = match peer.status {
+            Status::Witness => Status::Witness,
+            Status::Rejecting(count) => Status::Rejecting(count.saturating_add(1)),
+            _ => Status::Rejecting(1),
+        };
+    }
+
     /// Whether Raft may receive this message.
     pub(crate) fn admits(&mut self, message: &Message, out: &mut Vec<Effect>) -> bool {
         use MessageType::{PreVote, PreVoteResp, Prop, Vote, VoteResp};
@@ -288,7 +302,8 @@ impl IdentityCheck {
         self.record_call(message.from, Vec::new(), out);
         let is_settled = self.is_settled();
         let Some(peer) = self.peers.get_mut(&message.from) else { return false };
-        let is_admitted = is_settled && peer.is_cleared();
+        let may_lead = !is_election && matches!(peer.status, Status::Rejecting(ANSWERS_NEEDED..));
+        let is_admitted = is_settled && (peer.is_cleared() || may_lead);
         if is_election && !is_admitted {
             peer.held = Some(Box::new(message.clone()));
         }

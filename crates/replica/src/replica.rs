@@ -300,6 +300,11 @@ impl Replica {
                     check.record_answer(peer, member_list.as_deref(), out);
                 }
             }
+            Event::QueryRejected(peer) => {
+                if let Some(check) = &mut self.identity {
+                    check.record_rejection(peer);
+                }
+            }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::DatabaseSize(bytes) => self.receivers.set_database_bytes(bytes),
             Event::TransferLeader(id) => self.node.transfer_leader(id),

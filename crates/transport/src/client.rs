@@ -179,7 +179,8 @@ impl Call {
     /// Sends the request over a connection of its own. Must be awaited within a runtime of tokio.
     ///
     /// # Errors
-    /// If the member is unreachable, or the response is too long or takes too long.
+    /// If the member is unreachable, or the response is too long or takes too long. The kind is
+    /// [`io::ErrorKind::ConnectionAborted`] if it closes the connection without a response.
     pub async fn send(self) -> io::Result<Answer> {
         self.in_time(self.exchange()).await
     }
@@ -207,7 +208,10 @@ impl Call {
         let mut connection =
             ClientConnection::open(&self.url, self.tls.as_ref(), self.timeout, self.timeout)
                 .await?;
-        let response = connection.send(self.request()?).await?;
+        let response = connection.send(self.request()?).await.map_err(|err| match err.kind() {
+            io::ErrorKind::TimedOut => err,
+            _ => io::Error::new(io::ErrorKind::ConnectionAborted, err),
+        })?;
         self.read_response(response).await
     }
 

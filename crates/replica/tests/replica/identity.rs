@@ -19,6 +19,8 @@ enum Peer {
     Down,
     /// It never responds.
     Hangs,
+    /// It rejects the local member's certificate.
+    Rejects,
     Unaware,
     Witness,
     /// It lists the local ID as published, but in another cluster.
@@ -102,6 +104,7 @@ impl Local {
         let list = |id, has_run| Box::new(Cluster::from_members(id, member_list(5, has_run)));
         let member_list = match self.peers.get(&peer).unwrap_or(&Peer::Down) {
             Peer::Hangs => return None,
+            Peer::Rejects => return Some(Event::QueryRejected(peer)),
             Peer::Down => None,
             Peer::Unaware => Some(list(CLUSTER_ID, false)),
             Peer::Witness => Some(list(CLUSTER_ID, true)),
@@ -214,13 +217,25 @@ fn a_witness_that_still_replays_its_wal_counts() {
 
 #[test]
 fn a_candidate_that_does_not_answer_gets_no_vote() {
-    for peer in [Peer::Down, Peer::Hangs, Peer::Stranger] {
+    for peer in [Peer::Down, Peer::Hangs, Peer::Rejects, Peer::Stranger] {
         let mut local = Local::start(MemDisk::new(), 3, true);
         for _ in 0..10 {
             local.receive(MessageType::Vote, 3, peer);
             local.tick(10);
         }
         assert_eq!((local.witness, &local.sent[..]), (None, &[][..]));
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_be_asked_is_followed_only_if_it_rejects_the_certificate() {
+    for (peer, is_followed) in [(Peer::Rejects, true), (Peer::Down, false), (Peer::Hangs, false)] {
+        let mut local = Local::start(MemDisk::new(), 3, true);
+        for _ in 0..10 {
+            local.receive(MessageType::Heartbeat, 3, peer);
+            local.tick(1);
+        }
+        assert_eq!(local.has_sent(MessageType::HeartbeatResp), is_followed);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Sends the queries of the replica's [identity check](replica::identity), and ends the process if
 //! a peer has seen this member run with data that is gone.
 
+use std::io;
 use std::sync::Arc;
 
 use heal::Loss;
@@ -12,7 +13,7 @@ use transport::Transport;
 use crate::LaunchError;
 use crate::heal::CorruptionExit;
 use crate::peers::hedging::hedged_request;
-use crate::peers::http_client::PeerHttpClient;
+use crate::peers::http_client::{PeerHttpClient, PeerHttpError};
 use crate::peers::{Peers, emptied};
 use crate::shared::Shared;
 use crate::shared::fatal::fatal_with_advice;
@@ -46,9 +47,20 @@ impl Witnesses {
         let consensus = self.consensus.clone();
         transport.handle().spawn(async move {
             let response = hedged_request(&urls, |url| client.members(url)).await;
-            let member_list = response.ok().map(Box::new);
+            let has_tls = urls.iter().all(|url| url.starts_with("https:"));
+            let event = match response {
+                // After a TLS handshake, it is the peer itself that has closed the connection.
+                Err(Some(PeerHttpError::Unreachable(error)))
+                    if has_tls && error.kind() == io::ErrorKind::ConnectionAborted =>
+                {
+                    Event::QueryRejected(peer)
+                }
+                response => {
+                    Event::MembersQueried { peer, member_list: response.ok().map(Box::new) }
+                }
+            };
             // The queue is closed if the member is stopping.
-            drop(consensus.send(Event::MembersQueried { peer, member_list }).await);
+            drop(consensus.send(event).await);
         });
     }
 
