@@ -179,8 +179,7 @@ impl Call {
     /// Sends the request over a connection of its own. Must be awaited within a runtime of tokio.
     ///
     /// # Errors
-    /// If the member is unreachable, or the response is too long or takes too long. The kind is
-    /// [`io::ErrorKind::ConnectionAborted`] if it closes the connection without a response.
+    /// If the member is unreachable, or the response is too long or takes too long.
     pub async fn send(self) -> io::Result<Answer> {
         self.in_time(self.exchange()).await
     }
@@ -208,10 +207,7 @@ impl Call {
         let mut connection =
             ClientConnection::open(&self.url, self.tls.as_ref(), self.timeout, self.timeout)
                 .await?;
-        let response = connection.send(self.request()?).await.map_err(|err| match err.kind() {
-            io::ErrorKind::TimedOut => err,
-            _ => io::Error::new(io::ErrorKind::ConnectionAborted, err),
-        })?;
+        let response = connection.send(self.request()?).await?;
         self.read_response(response).await
     }
 

@@ -49,10 +49,7 @@ impl Witnesses {
             let response = hedged_request(&urls, |url| client.members(url)).await;
             let has_tls = urls.iter().all(|url| url.starts_with("https:"));
             let event = match response {
-                // After a TLS handshake, it is the peer itself that has closed the connection.
-                Err(Some(PeerHttpError::Unreachable(error)))
-                    if has_tls && error.kind() == io::ErrorKind::ConnectionAborted =>
-                {
+                Err(Some(PeerHttpError::Unreachable(error))) if has_tls && is_rejection(&error) => {
                     Event::QueryRejected(peer)
                 }
                 response => {
@@ -88,4 +85,10 @@ impl Witnesses {
             fatal_with_advice(&context, &error, Some(&advice));
         });
     }
+}
+
+/// Whether a TLS connection was accepted and then ended, as it is for a rejected certificate.
+fn is_rejection(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionReset | InvalidData | UnexpectedEof)
 }
