@@ -18,6 +18,22 @@ pub(crate) const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 const COMPACTIONS: [&str; 2] =
     ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"];
 
+fn altered_value(value: &[u8]) -> Vec<u8> {
+    value.iter().map(|byte| byte.wrapping_add(1)).collect()
+}
+
+/// Puts the values that [`alter`] makes into the WAL, in a branch that does not run. The WAL then
+/// cannot decide a tie.
+pub(crate) fn log_altered_values(server: &Server) {
+    let client = server.client();
+    let all: pb::RangeResponse =
+        eventually("the keys", || client.call("KV/Range", &testkit::kv::range("\0", "\0")).ok());
+    let puts = all.kvs.iter().map(|kv| testkit::kv::put(&kv.key, altered_value(&kv.value)));
+    let failure = testkit::kv::txn(puts.map(pb::request_op::Request::RequestPut)).success;
+    let txn = pb::TxnRequest { failure, ..pb::TxnRequest::default() };
+    eventually("the transaction", || client.call::<pb::TxnResponse>("KV/Txn", &txn).is_ok());
+}
+
 /// Changes the value of each key in a database that is not in use.
 pub(crate) fn alter(data: &Path) {
     let path = data.join("member/snap/db");
@@ -29,7 +45,7 @@ pub(crate) fn alter(data: &Path) {
         let mut next = cursor.first().expect("read");
         while let Some(item) = next {
             let mut kv = KeyValue::decode(item.value).expect("a row");
-            kv.value = kv.value.iter().map(|byte| byte.wrapping_add(1)).collect();
+            kv.value = altered_value(&kv.value).into();
             records.push((item.key.to_vec(), kv.encode_to_vec()));
             next = cursor.next().expect("read");
         }

@@ -6,7 +6,7 @@ use testkit::etcd::{Cluster, Server};
 use testkit::eventually;
 
 use crate::checksums::{fill, flip_value, flush, unavailable, value};
-use crate::corruption::alter;
+use crate::corruption::{alter, log_altered_values};
 use crate::healing_operator_errors::{alarm, start_all};
 
 const KEYS: usize = 40;
@@ -177,6 +177,7 @@ fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
 #[test]
 fn in_an_open_tie_no_member_takes_the_data_of_either_side() {
     let (mut cluster, ids) = filled("tie-open", &["--snapshot-count=5"]);
+    log_altered_values(cluster.server(1));
     stop_all(&mut cluster);
     alter(&cluster.data(1));
     // Without its journal, the member has no confirmed hash.
@@ -203,6 +204,7 @@ fn in_a_tie_a_voter_that_lags_gets_no_snapshot() {
         filled("tie-snapshot", &["--snapshot-count=5", "--snapshot-catchup-entries=8"]);
     cluster.stop(2);
     (0..30).for_each(|number| cluster.put(0, &format!("later{number}")));
+    log_altered_values(cluster.server(1));
     stop_all(&mut cluster);
     alter(&cluster.data(1));
     fs::remove_file(cluster.data(1).join("member/self-heal")).expect("removed");
