@@ -22,6 +22,15 @@ struct Gate(Arc<(Mutex<GateState>, Condvar)>);
 struct GateState {
     snapshots: usize,
     is_opened: bool,
+    /// How many more bytes of large messages may pass before a second snapshot, if that is limited.
+    replay_bytes: Option<usize>,
+}
+
+impl GateState {
+    fn holds(&self, is_large: bool) -> bool {
+        let is_replay_held = is_large && self.snapshots == 1 && self.replay_bytes == Some(0);
+        self.snapshots > 0 && (!self.is_opened || is_replay_held)
+    }
 }
 
 impl Gate {
@@ -48,6 +57,7 @@ impl Gate {
         }
         let is_snapshot = head == SNAPSHOT;
         self.state().snapshots += usize::from(is_snapshot);
+        self.0.1.notify_all();
         thread::scope(|scope| {
             scope.spawn(|| self.copy(client, server, is_snapshot));
             self.copy(server, client, is_snapshot);
@@ -57,14 +67,26 @@ impl Gate {
     fn copy(&self, mut from: &TcpStream, mut to: &TcpStream, is_snapshot: bool) {
         let mut buf = vec![0; 256 << 10];
         while let Ok(len @ 1..) = from.read(&mut buf) {
-            let is_held =
-                |state: &mut GateState| !is_snapshot && state.snapshots > 0 && !state.is_opened;
-            drop(self.0.1.wait_timeout_while(self.state(), 10 * PATIENCE, is_held));
+            if !is_snapshot {
+                self.pass(len);
+            }
             if to.write_all(&buf[..len]).is_err() {
                 break;
             }
         }
         let _ = to.shutdown(Shutdown::Both);
+    }
+
+    /// Waits until this many bytes may pass.
+    fn pass(&self, len: usize) {
+        let is_large = len > 16 << 10;
+        let is_held = |state: &mut GateState| state.holds(is_large);
+        let waited = self.0.1.wait_timeout_while(self.state(), 10 * PATIENCE, is_held);
+        if let Some(bytes) = &mut waited.expect("no relay panics").0.replay_bytes
+            && is_large
+        {
+            *bytes = bytes.saturating_sub(len);
+        }
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, GateState> {
@@ -93,7 +115,14 @@ fn fill_wal(server: &Server, megabytes: usize) {
 /// Runs `meanwhile` between the learner's snapshot and its first acknowledgement, and waits until
 /// it has caught up. Returns the leader, and the number of snapshots that it has sent.
 fn join(leader: Launch, meanwhile: impl FnOnce(&mut Server)) -> (Server, usize) {
-    let gate = Gate::default();
+    join_through(&Gate::default(), leader, meanwhile)
+}
+
+fn join_through(
+    gate: &Gate,
+    leader: Launch,
+    meanwhile: impl FnOnce(&mut Server),
+) -> (Server, usize) {
     let ports = [Port::reserve(), Port::reserve()];
     let urls = ports.each_ref().map(|port| gate.relay_to(port));
     let configure = |launch: Launch, number: usize| {
@@ -154,7 +183,11 @@ fn one_snapshot_is_enough_while_the_disk_has_space() {
 #[test]
 fn a_second_snapshot_replaces_a_wal_that_is_much_larger_than_the_database() {
     let scratch = Scratch::new("catch-up-again");
-    let (_leader, snapshots) = join(Launch::new(&scratch.data()), |leader| fill_wal(leader, 100));
+    // The leader decides at a tick, before which a fast machine could replay most of the WAL.
+    let gate = Gate::default();
+    gate.state().replay_bytes = Some(8 * MB);
+    let launch = Launch::new(&scratch.data());
+    let (_leader, snapshots) = join_through(&gate, launch, |leader| fill_wal(leader, 100));
     assert_eq!(snapshots, 2);
 }
 
