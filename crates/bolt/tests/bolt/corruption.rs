@@ -22,7 +22,7 @@ pub(crate) fn read_file(disk: &MemDisk) -> Vec<u8> {
     bytes
 }
 
-fn disk_with(bytes: &[u8]) -> MemDisk {
+pub(crate) fn disk_with(bytes: &[u8]) -> MemDisk {
     let disk = MemDisk::new();
     let file = disk.open(Path::new(PATH), Open::Create(0o600)).expect("create");
     file.write_all_at(bytes, 0).expect("write");

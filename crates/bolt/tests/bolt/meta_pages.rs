@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use bolt::{Db, Error, Options};
-use platform::{Disk, File, MemDisk, Open};
+use platform::MemDisk;
+
+use crate::corruption::{disk_with, read_file};
 
 const PATH: &str = "/d/db";
 const PAGE: usize = 4096;
@@ -25,20 +27,6 @@ fn get(db: &Db<MemDisk>) -> Option<u8> {
     db.begin_read().get(b"b", b"k").expect("get").map(|value| value[0])
 }
 
-fn bytes_of(disk: &MemDisk) -> Vec<u8> {
-    let file = disk.open(Path::new(PATH), Open::Read).expect("open");
-    let mut bytes = vec![0; file.len().expect("length") as usize];
-    file.read_exact_at(&mut bytes, 0).expect("read");
-    bytes
-}
-
-fn disk_with(bytes: &[u8]) -> MemDisk {
-    let disk = MemDisk::new();
-    let file = disk.open(Path::new(PATH), Open::Create(0o600)).expect("create");
-    file.write_all_at(bytes, 0).expect("write");
-    disk
-}
-
 /// A snapshot of a database after this many commits. Its value is their number.
 fn snapshot(commits: u8) -> Vec<u8> {
     let mut db = open(&MemDisk::new(), PAGE).expect("open");
@@ -53,7 +41,7 @@ fn snapshot(commits: u8) -> Vec<u8> {
 fn after_torn_commit(before: &[u8], commit: fn(&mut Db<MemDisk>)) -> Vec<u8> {
     let disk = disk_with(before);
     commit(&mut open(&disk, PAGE).expect("open"));
-    let mut after = bytes_of(&disk);
+    let mut after = read_file(&disk);
     for (new, old) in after.chunks_mut(PAGE).zip(before.chunks(PAGE)).take(2) {
         if new != old {
             new.fill(0xa5);
@@ -83,9 +71,9 @@ fn commits_to_a_snapshot_put_each_id_on_the_page_where_bbolt_expects_it() {
         let disk = disk_with(&snapshot(commits));
         let mut db = open(&disk, PAGE).expect("open");
         for value in 10..14 {
-            let before = bytes_of(&disk);
+            let before = read_file(&disk);
             put(&mut db, value);
-            let after = bytes_of(&disk);
+            let after = read_file(&disk);
             let other_page = (db.begin_read().txid() as usize + 1) % 2 * PAGE;
             assert!(before[other_page..][..PAGE] == after[other_page..][..PAGE]);
             assert_eq!(get(&open(&disk_with(&after), PAGE).expect("open")), Some(value));
@@ -99,7 +87,7 @@ fn any_part_of_a_new_database_is_created_again() {
     for page_size in [PAGE, 4 * PAGE] {
         let disk = MemDisk::new();
         drop(open(&disk, page_size).expect("open"));
-        let whole = bytes_of(&disk);
+        let whole = read_file(&disk);
         for kept_pages in 0..16 {
             for len in [40, page_size, 3 * page_size, 4 * page_size] {
                 let mut bytes = whole[..len].to_vec();
@@ -124,7 +112,7 @@ fn data_behind_lost_meta_pages_is_not_taken_for_an_interrupted_creation() {
             bytes[..lost_pages * PAGE].fill(0);
             let disk = disk_with(&bytes);
             assert!(matches!(open(&disk, PAGE), Err(Error::Corrupted(_))), "{lost_pages} pages");
-            assert!(bytes_of(&disk) == bytes);
+            assert!(read_file(&disk) == bytes);
         }
     }
 }
@@ -134,7 +122,7 @@ fn a_value_is_not_taken_for_the_second_meta_page() {
     const LARGE_PAGE: usize = 8 * PAGE;
     let other_disk = MemDisk::new();
     drop(open(&other_disk, LARGE_PAGE).expect("open"));
-    let mut other = bytes_of(&other_disk);
+    let mut other = read_file(&other_disk);
     let disk = MemDisk::new();
     let mut db = open(&disk, PAGE).expect("open");
     let mut tx = db.begin_write().expect("begin");
@@ -142,7 +130,7 @@ fn a_value_is_not_taken_for_the_second_meta_page() {
     tx.create_bucket_if_missing(b"b").expect("bucket").put(b"k", &value).expect("put");
     tx.commit().expect("commit");
 
-    let mut bytes = bytes_of(&disk);
+    let mut bytes = read_file(&disk);
     let in_value = &mut bytes[LARGE_PAGE..4 * LARGE_PAGE];
     assert!(in_value.iter().all(|byte| *byte == 7));
     in_value.copy_from_slice(&other[LARGE_PAGE..]);
