@@ -72,7 +72,8 @@ pub struct Loaded<D: Disk> {
     pub peers: Vec<(u64, Vec<String>)>,
 }
 
-/// Whether a member with this `--max-learners` may run in the cluster.
+/// Whether a member with this `--max-learners` may join the cluster.
+// DIFF(etcd): etcd also checks that at a restart, which a leader's snapshot can then prevent.
 pub fn accepts_learners(cluster: &Cluster, max_learners: usize) -> bool {
     cluster.members().filter(|member| member.is_learner).count() <= max_learners
 }

@@ -21,6 +21,7 @@ use platform::Disk;
 
 pub use self::lock::{Access, Locked};
 pub use self::newer::NewerVersion;
+pub(crate) use self::newer::sets_newer_version;
 pub use self::refusal::{Cause, Refusal};
 pub use self::verdict::Accepted;
 pub(crate) use self::verdict::{CatchUp, Continuation, check_header};

@@ -42,9 +42,6 @@ pub enum Error {
         "self-heal: the cluster knows this member as {0:x}, not as {1:x}. Check --initial-cluster-token, and use --initial-cluster-state=existing for a member that was added"
     )]
     OtherId(u64, u64),
-    /// The cluster has more learners than `--max-learners` permits.
-    #[error("{}", cluster::ConfChangeError::TooManyLearners)]
-    TooManyLearners,
     /// `--force-new-cluster` is rejected.
     #[error(transparent)]
     Force(#[from] ForceError),

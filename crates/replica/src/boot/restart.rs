@@ -5,7 +5,7 @@ use cluster::{Cluster, Version};
 use platform::Disk;
 use raft::Entry;
 
-use super::{Error, ForceFlag, Loaded, Opened, Start, State, accepts_learners, force, other_peers};
+use super::{Error, ForceFlag, Loaded, Opened, Start, State, force, other_peers};
 use crate::Boot;
 use crate::data_dir::StateFile;
 
@@ -15,9 +15,6 @@ impl<D: Disk> Opened<D> {
     /// # Errors
     /// See [`Error`].
     pub fn resume(mut self, mut state: State, start: &Start) -> Result<Loaded<D>, Error> {
-        if !accepts_learners(&state.cluster, self.max_learners) {
-            return Err(Error::TooManyLearners);
-        }
         // Another process may have spent the flag before this one had the lock.
         let flag = ForceFlag::read(&self.storage.dir, matches!(start, Start::Forced));
         let is_forced = flag.map_err(|source| {

@@ -241,7 +241,7 @@ impl Replica {
 }
 
 /// The index of the last membership change that must be committed, whatever the stored commit index
-/// says; 0 if there is none. A leader proposes a change only when the one before it is committed.
+/// says, or else 0. A leader proposes a change only when the one before it is committed.
 ///
 /// Raft does not campaign until it has applied the committed changes. Its configuration is then at
 /// most one change behind its log, so that its quorums overlap with those of the cluster.

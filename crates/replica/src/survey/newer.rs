@@ -100,6 +100,12 @@ impl NewerVersion {
     }
 }
 
+/// Whether a member could not start after this entry, because it sets the version of a newer
+/// release.
+pub(crate) fn sets_newer_version(entry: &Entry) -> bool {
+    cluster_version(entry).is_some_and(Version::is_newer_release)
+}
+
 /// The cluster version that an entry sets.
 fn cluster_version(entry: &Entry) -> Option<Version> {
     match (entry.entry_type, InternalRequestRef::decode(&entry.data).ok()?.op?) {

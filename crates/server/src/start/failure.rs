@@ -123,7 +123,6 @@ impl From<boot::Error> for StartFailure {
                 "{err}. Start without --force-new-cluster, or force another voter"
             )),
             E::OtherId(..) => LaunchError::Join(err.to_string()),
-            E::TooManyLearners => LaunchError::TooManyLearners,
         })
     }
 }

@@ -258,9 +258,7 @@ fn load(
     settings: &Settings,
 ) -> Result<boot::Loaded<GuardedDisk>, Exit> {
     let failed = |err: boot::Error| match err {
-        boot::Error::Force(_) | boot::Error::OtherId(..) | boot::Error::TooManyLearners => {
-            Exit::Rejected(err.to_string())
-        }
+        boot::Error::Force(_) | boot::Error::OtherId(..) => Exit::Rejected(err.to_string()),
         boot::Error::Refused(refusal) => refused(refusal),
         _ => disk_error(err),
     };

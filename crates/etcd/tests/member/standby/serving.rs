@@ -233,4 +233,10 @@ fn a_rejected_learner_does_not_appear_when_the_limit_is_raised() {
     cluster.insert(1, standby(&cluster, 1).flags(&["--max-learners=4"]).start());
     let list = run(&cluster, 1..2, "member list --consistency=s").expect("a list");
     assert!(!list.contains(&cluster.peer_url(2)), "{list}");
+
+    // A snapshot can bring more learners than the limit, so only a member that joins is refused.
+    cluster.stop(1);
+    cluster.insert(1, standby(&cluster, 1).flags(&["--max-learners=0"]).start());
+    let again = run(&cluster, 1..2, "member list --consistency=s").expect("a list");
+    assert_eq!(again, list);
 }

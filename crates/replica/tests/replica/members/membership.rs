@@ -1,5 +1,8 @@
 //! Which members a replica counts on while its disk or its apply lags.
 
+use api::etcdserverpb::InternalRaftRequest;
+use api::membershippb::ClusterVersionSetRequest;
+use prost::Message as _;
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Message,
     MessageType, Peer,
@@ -100,5 +103,24 @@ fn the_removal_of_the_last_voter_stays_out_of_the_log() {
         };
         assert_eq!(effects.iter().any(is_refusal), is_local, "{effects:?}");
         assert!(persists(effects).iter().all(|persist| persist.entries.is_empty()));
+    }
+}
+
+/// A former leader may forward what it has decided before a member was rolled back.
+#[test]
+fn a_cluster_version_on_which_this_member_would_not_start_stays_out_of_the_log() {
+    for (version, is_logged) in
+        [("3.6.0", true), ("3.7.0", true), ("3.8.0", false), ("4.0.0", false)]
+    {
+        let request = InternalRaftRequest {
+            cluster_version_set: Some(ClusterVersionSetRequest { ver: version.to_owned() }),
+            ..Default::default()
+        };
+        let entries = vec![Entry { data: request.encode_to_vec().into(), ..Entry::default() }];
+        let forwarded = Message { entries, ..from(2, MessageType::Prop, 0) };
+        let mut leader = leader(7);
+        run(&mut leader, stored(2));
+        let writes = persists(step(&mut leader, Event::Peer(forwarded)));
+        assert_eq!(writes.iter().any(|write| !write.entries.is_empty()), is_logged, "{version}");
     }
 }
