@@ -10,6 +10,9 @@
 //! meanwhile. And the member publishes its client URLs only once a later term is on its disk, so it
 //! never mistakes its own publication for that of an earlier run.
 //!
+//! Raft also works if only one of two members can dial the other. A peer that cannot be asked is
+//! therefore cleared if its own messages show that the cluster is new.
+//!
 //! A member that bootstraps a cluster alone knows no peer to ask. It asks those that connect to it,
 //! for as long as it has had no other member.
 //!
@@ -91,6 +94,8 @@ struct Peer {
     status: Status,
     /// Whether it has connected since its last answer.
     has_called: bool,
+    /// Whether it has sent a message [of a new cluster](is_of_new_cluster).
+    has_shown_new_cluster: bool,
     queries_in_flight: u32,
     /// Its last message of an election that had to wait. Raft would repeat that only after an
     /// election timeout.
@@ -106,15 +111,13 @@ enum Status {
     Silent,
     /// It has answered this many times in a row that it has not seen the member run.
     Unaware(u32),
-    /// It has rejected this member's certificate this many times in a row. It will never answer,
-    /// but may dial this member, which is enough for Raft. So it may lead, but gets no vote.
-    Rejecting(u32),
     Witness,
 }
 
 impl Peer {
     fn is_cleared(&self) -> bool {
         matches!(self.status, Status::Unaware(ANSWERS_NEEDED..))
+            || (self.status == Status::Silent && self.has_shown_new_cluster)
     }
 
     fn is_pending(&self) -> bool {
@@ -250,7 +253,8 @@ impl IdentityCheck {
         peer.queries_in_flight = peer.queries_in_flight.saturating_sub(1);
         let Some(list) = member_list.filter(|list| list.id() == self.ids.cluster_id) else {
             if peer.queries_in_flight == 0 {
-                if peer.status == Status::Awaited && peer.has_called {
+                if peer.status == Status::Awaited && peer.has_called && !peer.has_shown_new_cluster
+                {
                     out.push(warning(format!(
                         "{:x} ignores {from:x} until it gets that member's list of members, which shows whether it has run before; check that it can connect to that member's peer URLs",
                         self.ids.node_id
@@ -280,17 +284,6 @@ impl IdentityCheck {
         }
     }
 
-    /// Takes the result of an [`Effect::QueryMembers`] that the peer has rejected.
-    pub(crate) fn record_rejection(&mut self, from: u64) {
-        let Some(peer) = self.peers.get_mut(&from) else { return };
-        peer.queries_in_flight = peer.queries_in_flight.saturating_sub(1);
-        peer.status = match peer.status {
-            Status::Witness => Status::Witness,
-            Status::Rejecting(count) => Status::Rejecting(count.saturating_add(1)),
-            _ => Status::Rejecting(1),
-        };
-    }
-
     /// Whether Raft may receive this message.
     pub(crate) fn admits(&mut self, message: &Message, out: &mut Vec<Effect>) -> bool {
         use MessageType::{PreVote, PreVoteResp, Prop, Vote, VoteResp};
@@ -302,8 +295,8 @@ impl IdentityCheck {
         self.record_call(message.from, Vec::new(), out);
         let is_settled = self.is_settled();
         let Some(peer) = self.peers.get_mut(&message.from) else { return false };
-        let may_lead = !is_election && matches!(peer.status, Status::Rejecting(ANSWERS_NEEDED..));
-        let is_admitted = is_settled && (peer.is_cleared() || may_lead);
+        peer.has_shown_new_cluster |= is_of_new_cluster(message);
+        let is_admitted = is_settled && peer.is_cleared();
         if is_election && !is_admitted {
             peer.held = Some(Box::new(message.clone()));
         }
@@ -361,6 +354,17 @@ impl IdentityCheck {
             self.phase = Phase::Alone;
         }
         self.phase != Phase::Alone || self.is_alone
+    }
+}
+
+/// Whether a message shows that its sender has never counted on the receiver. It is then from a
+/// candidate that has had no leader, or from the first leader, which has had no acknowledgement.
+fn is_of_new_cluster(message: &Message) -> bool {
+    match message.msg_type {
+        MessageType::PreVote | MessageType::Vote => message.log_term <= founding::TERM,
+        // A heartbeat commits no more than its receiver has acknowledged.
+        MessageType::Heartbeat => message.term == founding::TERM + 1 && message.commit == 0,
+        _ => false,
     }
 }
 

@@ -124,8 +124,6 @@ pub enum Event {
         /// Its response; `None` if the query has failed.
         member_list: Option<Box<cluster::Cluster>>,
     },
-    /// The result of an [`Effect::QueryMembers`], if this peer has rejected the certificate.
-    QueryRejected(u64),
     /// The snapshot of an [`Effect::SendSnapshot`] was sent, or sending it has failed.
     SnapshotSent {
         /// The receiver.
@@ -179,8 +177,7 @@ pub enum Effect {
     Install(raft::Snapshot),
     /// The member must stop, for this reason.
     Fatal(raft::Error),
-    /// Request the member list of another member. [`Event::MembersQueried`] or
-    /// [`Event::QueryRejected`] must follow.
+    /// Request the member list of another member. [`Event::MembersQueried`] must follow.
     QueryMembers {
         /// Its ID.
         peer: u64,

@@ -240,6 +240,9 @@ impl Replica {
                 self.handle_log_read(follower, index, *excerpt);
             }
             Event::Peer(message) if message.term > PEER_TERM_MAX => {}
+            Event::Peer(message)
+                if message.msg_type == MessageType::Prop
+                    && message.entries.iter().any(crate::survey::sets_newer_version) => {}
             Event::Peer(mut message) => {
                 if !self.identity_admits(&message, out) {
                     return;
@@ -298,11 +301,6 @@ impl Replica {
             Event::MembersQueried { peer, member_list } => {
                 if let Some(check) = &mut self.identity {
                     check.record_answer(peer, member_list.as_deref(), out);
-                }
-            }
-            Event::QueryRejected(peer) => {
-                if let Some(check) = &mut self.identity {
-                    check.record_rejection(peer);
                 }
             }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),

@@ -19,8 +19,6 @@ enum Peer {
     Down,
     /// It never responds.
     Hangs,
-    /// It rejects the local member's certificate.
-    Rejects,
     Unaware,
     Witness,
     /// It lists the local ID as published, but in another cluster.
@@ -104,7 +102,6 @@ impl Local {
         let list = |id, has_run| Box::new(Cluster::from_members(id, member_list(5, has_run)));
         let member_list = match self.peers.get(&peer).unwrap_or(&Peer::Down) {
             Peer::Hangs => return None,
-            Peer::Rejects => return Some(Event::QueryRejected(peer)),
             Peer::Down => None,
             Peer::Unaware => Some(list(CLUSTER_ID, false)),
             Peer::Witness => Some(list(CLUSTER_ID, true)),
@@ -217,7 +214,7 @@ fn a_witness_that_still_replays_its_wal_counts() {
 
 #[test]
 fn a_candidate_that_does_not_answer_gets_no_vote() {
-    for peer in [Peer::Down, Peer::Hangs, Peer::Rejects, Peer::Stranger] {
+    for peer in [Peer::Down, Peer::Hangs, Peer::Stranger] {
         let mut local = Local::start(MemDisk::new(), 3, true);
         for _ in 0..10 {
             local.receive(MessageType::Vote, 3, peer);
@@ -228,14 +225,38 @@ fn a_candidate_that_does_not_answer_gets_no_vote() {
 }
 
 #[test]
-fn a_leader_that_cannot_be_asked_is_followed_only_if_it_rejects_the_certificate() {
-    for (peer, is_followed) in [(Peer::Rejects, true), (Peer::Down, false), (Peer::Hangs, false)] {
-        let mut local = Local::start(MemDisk::new(), 3, true);
-        for _ in 0..10 {
-            local.receive(MessageType::Heartbeat, 3, peer);
+fn a_peer_that_cannot_be_dialed_counts_only_if_its_messages_show_a_new_cluster() {
+    use MessageType::{Heartbeat, HeartbeatResp, PreVote, PreVoteResp, Vote, VoteResp};
+    let heartbeat =
+        |term, commit| Message { msg_type: Heartbeat, term, commit, ..Message::default() };
+    let request = |msg_type, log_term| Message {
+        msg_type,
+        term: 9,
+        index: 3,
+        log_term,
+        ..Message::default()
+    };
+    let cases = [
+        (heartbeat(2, 0), Some(HeartbeatResp)),
+        (heartbeat(2, 3), None),
+        (heartbeat(3, 0), None),
+        (request(PreVote, 1), Some(PreVoteResp)),
+        (request(PreVote, 2), None),
+        (request(Vote, 1), Some(VoteResp)),
+        (request(Vote, 2), None),
+    ];
+    for (message, response) in cases {
+        for third in [Peer::Down, Peer::Witness] {
+            let mut local = Local::start(MemDisk::new(), 3, true);
+            local.peers.insert(2, third);
             local.tick(1);
+            for _ in 0..3 {
+                local.handle(Event::Peer(Message { from: 3, to: LOCAL, ..message.clone() }));
+                local.tick(1);
+            }
+            let expected = response.filter(|_| third == Peer::Down);
+            assert_eq!(local.sent.first().copied(), expected, "{message:?}");
         }
-        assert_eq!(local.has_sent(MessageType::HeartbeatResp), is_followed);
     }
 }
 

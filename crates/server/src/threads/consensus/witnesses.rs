@@ -1,7 +1,6 @@
 //! Sends the queries of the replica's [identity check](replica::identity), and ends the process if
 //! a peer has seen this member run with data that is gone.
 
-use std::io;
 use std::sync::Arc;
 
 use heal::Loss;
@@ -13,7 +12,7 @@ use transport::Transport;
 use crate::LaunchError;
 use crate::heal::CorruptionExit;
 use crate::peers::hedging::hedged_request;
-use crate::peers::http_client::{PeerHttpClient, PeerHttpError};
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::{Peers, emptied};
 use crate::shared::Shared;
 use crate::shared::fatal::fatal_with_advice;
@@ -47,17 +46,9 @@ impl Witnesses {
         let consensus = self.consensus.clone();
         transport.handle().spawn(async move {
             let response = hedged_request(&urls, |url| client.members(url)).await;
-            let has_tls = urls.iter().all(|url| url.starts_with("https:"));
-            let event = match response {
-                Err(Some(PeerHttpError::Unreachable(error))) if has_tls && is_rejection(&error) => {
-                    Event::QueryRejected(peer)
-                }
-                response => {
-                    Event::MembersQueried { peer, member_list: response.ok().map(Box::new) }
-                }
-            };
+            let member_list = response.ok().map(Box::new);
             // The queue is closed if the member is stopping.
-            drop(consensus.send(event).await);
+            drop(consensus.send(Event::MembersQueried { peer, member_list }).await);
         });
     }
 
@@ -85,10 +76,4 @@ impl Witnesses {
             fatal_with_advice(&context, &error, Some(&advice));
         });
     }
-}
-
-/// Whether a TLS connection was accepted and then ended, as it is for a rejected certificate.
-fn is_rejection(error: &io::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
-    matches!(error.kind(), BrokenPipe | ConnectionReset | InvalidData | UnexpectedEof)
 }
