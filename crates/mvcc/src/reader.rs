@@ -95,22 +95,7 @@ impl Reader {
         args: &RangeArgs<'_>,
         sink: impl FnMut(Record<'_>),
     ) -> Result<RangeChunk, Error> {
-        self.range_chunk_while(args, |_| true, sink)
-    }
-
-    /// Like [`Reader::range_chunk`], but the chunk ends before the first record whose size `fits`
-    /// rejects, so it may be empty. `fits` gets the sizes in key order, possibly while the index is
-    /// locked.
-    ///
-    /// # Errors
-    /// As [`Reader::range`].
-    pub fn range_chunk_while(
-        &self,
-        args: &RangeArgs<'_>,
-        mut fits: impl FnMut(usize) -> bool,
-        mut sink: impl FnMut(Record<'_>),
-    ) -> Result<RangeChunk, Error> {
-        self.read(|view| view.range_chunk(args, &mut fits, &mut sink))
+        self.pin().range_chunk_while(args, |_| true, sink)
     }
 
     /// Reads one record at the current revision.
@@ -121,13 +106,28 @@ impl Reader {
         self.read(|view| view.record_at(key, view.current_rev))
     }
 
-    /// The hash of the key space at `revision` (0 for the current one), and the current revision.
-    /// This reads every record, so do not call it on a thread that others wait for. For the
-    /// revision of a recent compaction, the hash that the compaction computed is returned.
+    /// The hash of the key space at `revision`, and the current revision. As in a range, 0 and
+    /// negative numbers stand for the current one. This reads every record, so do not call it on a
+    /// thread that others wait for. For the revision of a recent compaction, the hash that the
+    /// compaction computed is returned.
     ///
     /// # Errors
     /// As [`Reader::range`].
+    // DIFF(etcd): etcd answers clients as [`Reader::hash_kv_for_peer`] does.
     pub fn hash_kv(&self, revision: i64) -> Result<(KvHash, i64), Error> {
+        if revision > 0 {
+            return self.hash_kv_for_peer(revision);
+        }
+        self.read(|view| hash::hash_kv(&view, 0))
+    }
+
+    /// Like [`Reader::hash_kv`], but exactly as in etcd: a negative revision has no records, and
+    /// after a compaction at revision 0, that number stands for this compaction. An etcd leader
+    /// would raise CORRUPT for a peer that answered with a later compact revision than its own.
+    ///
+    /// # Errors
+    /// As [`Reader::range`].
+    pub fn hash_kv_for_peer(&self, revision: i64) -> Result<(KvHash, i64), Error> {
         let cached_hash = self
             .shared
             .compaction_hashes
@@ -260,10 +260,39 @@ impl Pinned {
         is_cancelled: &dyn Fn() -> bool,
         mut sink: impl FnMut(Record<'_>),
     ) -> Result<Option<RangeResult>, Error> {
+        self.read(|view| view.range_until(args, is_cancelled, &mut sink))
+    }
+
+    /// Like [`Reader::range`] at that moment.
+    ///
+    /// # Errors
+    /// As [`Reader::range`].
+    pub fn range(
+        &self,
+        args: &RangeArgs<'_>,
+        mut sink: impl FnMut(Record<'_>),
+    ) -> Result<RangeResult, Error> {
+        self.read(|view| view.range(args, &mut sink))
+    }
+
+    /// Like [`Reader::range_chunk`] at that moment, but the chunk ends before the first record
+    /// whose size `fits` rejects, so it may be empty. `fits` gets the sizes in key order, possibly
+    /// while the index is locked.
+    ///
+    /// # Errors
+    /// As [`Reader::range`].
+    pub fn range_chunk_while(
+        &self,
+        args: &RangeArgs<'_>,
+        mut fits: impl FnMut(usize) -> bool,
+        mut sink: impl FnMut(Record<'_>),
+    ) -> Result<RangeChunk, Error> {
+        self.read(|view| view.range_chunk(args, &mut fits, &mut sink))
+    }
+
+    fn read<T>(&self, read: impl FnOnce(View<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let current_rev = self.revision;
         let compact_rev = self.compact_revision;
-        self.reader.read(|view| {
-            View { current_rev, compact_rev, ..view }.range_until(args, is_cancelled, &mut sink)
-        })
+        self.reader.read(|view| read(View { current_rev, compact_rev, ..view }))
     }
 }

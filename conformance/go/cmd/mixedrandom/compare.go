@@ -146,7 +146,7 @@ func (r *run) readKeys(m *member, s *state) error {
 }
 
 // readHash names the revision that readKeys has found. For the revision of a recent compaction, a member returns the hash
-// that it has stored then, and after a compaction at revision 0 it also does so for a request without a revision.
+// that it has stored then, and after a compaction at revision 0 etcd also does so for a request without a revision.
 func (r *run) readHash(m *member, s *state) error {
 	var response pb.HashKVResponse
 	err := r.ask(m, &pb.HashKVRequest{Revision: s.revision}, &response)

@@ -3,6 +3,7 @@
 mod cancellation;
 mod concurrent;
 mod corruption;
+mod current_revision;
 mod harness;
 mod large;
 mod model;

@@ -345,7 +345,7 @@ impl StoreWithModel {
     fn hash(&self, revision: i64) {
         self.check_hash_of_compaction();
         let actual = self.member.store.reader().hash_kv(revision);
-        let cached = self.hashes.iter().find(|hash| hash.revision == revision);
+        let cached = self.hashes.iter().find(|hash| revision > 0 && hash.revision == revision);
         if let Some(cached) = cached {
             assert_eq!(actual.expect("it is cached").0, *cached);
             return;
@@ -356,7 +356,7 @@ impl StoreWithModel {
             Err(error) => panic!("{error}"),
             Ok((hash, current)) => {
                 assert_eq!(current, self.model.current_rev);
-                let at = if revision == 0 { current } else { revision };
+                let at = if revision <= 0 { current } else { revision };
                 let live_keys = self.model.live_keys(at);
                 let keep = live_keys.values().map(|record| record.rev).collect();
                 if !live_keys.is_empty() || self.compactions.is_empty() {

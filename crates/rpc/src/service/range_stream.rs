@@ -5,7 +5,7 @@ use api::error::transport;
 use api::etcdserverpb::ResponseHeader;
 use api::request::RangeRequestRef;
 use http2::Account;
-use mvcc::{RangeArgs, RangeResult, Reader, Record, SortOrder, SortTarget};
+use mvcc::{Pinned, RangeArgs, RangeResult, Reader, Record, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::sync::{mpsc, oneshot};
 
@@ -295,10 +295,12 @@ impl Cursor {
         header: ResponseHeader,
         allowance: Allowance,
     ) -> Result<Read> {
+        // No compaction may come between the chunk and the count of the keys after it.
+        let store = reader.pin();
         let mut frame = Frame::default();
         frame.start_message();
         if self.count_only {
-            let RangeResult { revision, count, .. } = self.count_remaining(reader)?;
+            let RangeResult { revision, count, .. } = self.count_remaining(&store)?;
             frame.number(COUNT_FIELD, count.cast_unsigned());
             return finish(frame, Some(ResponseHeader { revision, ..header }), None, None);
         }
@@ -317,7 +319,7 @@ impl Cursor {
         };
         let mut kv_count = 0;
         let yielder = Yielder::default();
-        let chunk = reader
+        let chunk = store
             .range_chunk_while(&self.args(), fits, |kv| {
                 // The chunk may wait for the client, so it must not refer to the database file.
                 frame.record(KVS_FIELD, &if kv.is_in_file() { Record::Made(&kv) } else { kv });
@@ -349,16 +351,16 @@ impl Cursor {
         if more && self.remaining_kvs > 0 {
             return finish(frame, None, allowance.reservation, Some(self));
         }
-        let unsent_count = if more { self.count_remaining(reader)?.count } else { 0 };
+        let unsent_count = if more { self.count_remaining(&store)?.count } else { 0 };
         frame.number(MORE_FIELD, u64::from(more));
         frame.number(COUNT_FIELD, self.count as u64 + unsent_count.cast_unsigned());
         finish(frame, Some(ResponseHeader { revision, ..header }), allowance.reservation, None)
     }
 
     /// Counts the keys from `key` to the end of the range.
-    fn count_remaining(&self, reader: &Reader) -> Result<RangeResult> {
+    fn count_remaining(&self, store: &Pinned) -> Result<RangeResult> {
         let args = RangeArgs { count_only: true, ..self.args() };
-        reader.range(&args, |_| ()).map_err(|error| store_error(&error))
+        store.range(&args, |_| ()).map_err(|error| store_error(&error))
     }
 }
 

@@ -167,7 +167,7 @@ impl PeerRequests {
     /// revision.
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(mvcc::KvHash, i64), String> {
         let reader = self.reader();
-        let task = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
+        let task = tokio::task::spawn_blocking(move || reader.hash_kv_for_peer(revision));
         match task.await {
             Ok(result) => result.map_err(|err| err.to_string()),
             Err(err) => Err(err.to_string()),
