@@ -54,7 +54,8 @@ impl Reader {
 
     /// Whether this reader is still up to date. Data that was read with its permissions may only be
     /// returned if this is still true afterwards. Otherwise a user could see a key that was written
-    /// after the user had lost the permission for it.
+    /// after the user had lost the permission for it. Changes do not count while authentication is
+    /// off.
     #[must_use]
     pub fn is_latest(&self) -> bool {
         self.latest.load(Ordering::Acquire) == self.version

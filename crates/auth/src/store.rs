@@ -79,16 +79,21 @@ impl Store {
         backend: &mut Backend,
         tokens: &mut Vec<TokenChange>,
     ) -> Result<(), RestoreError> {
+        let was_enabled = self.reader.is_enabled();
         self.reader.state = Self::restore(backend)?.reader.state;
-        self.bump_version();
+        self.outdate_readers(was_enabled);
         if self.reader.is_enabled() {
             tokens.push(TokenChange::Enabled);
         }
         Ok(())
     }
 
-    /// Marks all readers handed out before as outdated.
-    fn bump_version(&mut self) {
+    /// Marks all readers handed out before a change as outdated, unless authentication was and is
+    /// off: they then permit the same.
+    fn outdate_readers(&mut self, was_enabled: bool) {
+        if !was_enabled && !self.reader.is_enabled() {
+            return;
+        }
         self.reader.version += 1;
         self.reader.latest.store(self.reader.version, Ordering::Release);
     }
@@ -122,7 +127,7 @@ impl Store {
         let response = Change { state, id, index, backend, tokens, log_messages }.apply(op)?;
         let state = &self.reader.state;
         if (state.is_enabled, state.revision) != (was_enabled, revision) {
-            self.bump_version();
+            self.outdate_readers(was_enabled);
         }
         Ok(response)
     }

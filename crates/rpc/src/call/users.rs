@@ -304,7 +304,7 @@ impl Users {
     pub(crate) fn check_unchanged(&mut self, id: CredentialsId) -> Result<(), Error> {
         if !self.reader.is_latest() {
             // This reactor has not picked up the latest change yet.
-            return self.check_stale_reader();
+            return Err(Error::AuthOldRevision);
         }
         if !self.is_enabled() {
             return Ok(());
@@ -316,16 +316,6 @@ impl Users {
             return Err(Error::AuthOldRevision);
         }
         Ok(())
-    }
-
-    #[cold]
-    fn check_stale_reader(&mut self) -> Result<(), Error> {
-        // While authentication is off, changes of users and roles have no effect on reads.
-        let is_off = |reader: &auth::Reader| reader.is_latest() && !reader.is_enabled();
-        if !self.is_enabled() && is_off(&self.state.auth.read()) {
-            return Ok(());
-        }
-        Err(Error::AuthOldRevision)
     }
 }
 

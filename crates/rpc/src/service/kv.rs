@@ -77,10 +77,7 @@ fn serve(
         reactor.frame.clear();
         return defer_large_response(reactor, call, Bytes::copy_from_slice(request), bytes);
     }
-    let result = match reactor.users.check_unchanged(call.credentials) {
-        Ok(()) => result,
-        Err(error) => Err(error.into()),
-    };
+    let result = result.and_then(|()| Ok(reactor.users.check_unchanged(call.credentials)?));
     let store_time = started_at.elapsed();
     reactor.frame.store_time = store_time;
     let response = result.as_ref().map(|()| &reactor.frame);
