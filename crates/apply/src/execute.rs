@@ -560,6 +560,7 @@ pub fn op_name(op: OpRef<'_>) -> &'static str {
         OpRef::AuthRoleGrantPermission(_) => "AuthRoleGrantPermission",
         OpRef::AuthRoleRevokePermission(_) => "AuthRoleRevokePermission",
         OpRef::AuthRoleList(_) => "AuthRoleList",
-        OpRef::AuthStatus(_) => "unknown",
+        // DIFF(etcd): etcd's apply counts it as "unknown".
+        OpRef::AuthStatus(_) => "AuthStatus",
     }
 }

@@ -33,7 +33,7 @@ pub const OPS: [&str; 30] = [
     "AuthRoleGrantPermission",
     "AuthRoleRevokePermission",
     "AuthRoleList",
-    "unknown",
+    "AuthStatus",
 ];
 
 /// The operations of one store transaction, as etcd counts them. A single put is a transaction too.
@@ -114,8 +114,9 @@ impl Stats {
 
     /// Counts an applied request with this name.
     pub(crate) fn count_op(&mut self, name: &str, succeeded: bool) {
-        let op = OPS.iter().position(|op| *op == name).unwrap_or(OPS.len() - 1);
-        self.ops[op][usize::from(succeeded)] += 1;
+        if let Some(op) = OPS.iter().position(|op| *op == name) {
+            self.ops[op][usize::from(succeeded)] += 1;
+        }
     }
 
     /// How many requests were applied since `last`, by name and success.
@@ -125,5 +126,22 @@ impl Stats {
                 .into_iter()
                 .filter(|(count, _)| *count > 0)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::internal::OpRef;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_of_request_is_counted_under_a_name_of_its_own() {
+        let ops = (0..10_000).filter_map(|number| OpRef::new(number, &[]));
+        let mut stats = Stats::default();
+        ops.for_each(|op| stats.count_op(crate::op_name(op), true));
+        let counts: Vec<_> = stats.newer_than(&Stats::default()).collect();
+        assert_eq!(counts, OPS.map(|name| (1, (name, true))));
+        assert!(OPS.contains(&"AuthStatus"));
     }
 }
