@@ -6,6 +6,7 @@
 //! to revoke the old permission with an entry of its own.
 
 use api::authpb::Permission;
+use prost::Message as _;
 
 use crate::Reader;
 use crate::auth_state::{ACCESSES, allows};
@@ -50,6 +51,18 @@ impl Reader {
         } else {
             GrantPlan::AfterRevocation
         }
+    }
+
+    /// The size of a role's record in the database; 0 if the role does not exist.
+    #[must_use]
+    pub fn role_bytes(&self, role: &str) -> usize {
+        self.state.roles.get(role.as_bytes()).map_or(0, |role| role.record.len())
+    }
+
+    /// The size of a user's record in the database; 0 if the user does not exist.
+    #[must_use]
+    pub fn user_bytes(&self, user: &str) -> usize {
+        self.state.account(user.as_bytes()).map_or(0, |account| account.user.encoded_len())
     }
 
     /// Whether exactly this permission is stored for `role`.

@@ -120,7 +120,7 @@ func manage(c *client) {
 	for _, one := range []*authpb.Permission{
 		nil, {}, permission(read, "", openEnd), permission(read, openEnd, openEnd), permission(read, "a", ""),
 		permission(write, "a", ""), permission(both, "b", "d"), permission(read, "b", "d"), permission(read, "d", "b"),
-		permission(read, "d", "d"), permission(7, "x", ""), permission(read, "z", openEnd), permission(read, "", "a"),
+		permission(read, "d", "d"), permission(read, "z", openEnd), permission(read, "", "a"),
 	} {
 		what := "nothing"
 		if one != nil {

@@ -329,3 +329,41 @@ fn a_range_is_permitted_if_each_of_its_keys_is_in_a_role_of_the_user() {
         }
     }
 }
+
+#[test]
+fn a_change_outdates_readers_unless_authentication_stays_off() {
+    fn outdates(member: &mut Member, change: impl FnOnce(&mut Member)) -> bool {
+        let before = member.store.reader().clone();
+        change(member);
+        assert!(member.store.reader().is_latest());
+        !before.is_latest()
+    }
+    let install_snapshot = |member: &mut Member| {
+        member.store.replace(&mut member.backend, &mut Vec::new()).expect("a valid database");
+    };
+    let switch = |op| move |member: &mut Member| drop(member.apply(op).expect("root exists"));
+    let member = &mut Member::new();
+    assert!(outdates(member, |member| member.add_user("alice")));
+    assert!(outdates(member, install_snapshot));
+    assert!(outdates(member, switch(OpRef::AuthDisable(&[]))));
+    assert!(!outdates(member, |member| member.add_user("bob")));
+    assert!(!outdates(member, install_snapshot));
+    assert!(outdates(member, switch(OpRef::AuthEnable(&[]))));
+}
+
+#[test]
+fn the_sizes_of_roles_and_users_are_those_of_their_records() {
+    let mut member = Member::new();
+    member.add_role("role");
+    let permission = Permission { perm_type: 0, key: "a".into(), range_end: "b".into() };
+    member.grant("role", permission).expect("a valid range");
+    member.grant_role(ROOT, "role");
+    let stored_bytes = |bucket, name: &str| {
+        member.backend.get(bucket, name.as_bytes()).expect("memory").map_or(0, |row| row.len())
+    };
+    let reader = member.store.reader();
+    for name in ["role", ROOT, "missing"] {
+        assert_eq!(reader.role_bytes(name), stored_bytes(Bucket::AuthRoles, name), "{name}");
+        assert_eq!(reader.user_bytes(name), stored_bytes(Bucket::AuthUsers, name), "{name}");
+    }
+}

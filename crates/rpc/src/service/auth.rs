@@ -31,6 +31,9 @@ use crate::task::{CancelFlag, TaskMessage};
 
 /// The longest password in bytes. bcrypt ignores anything beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
+/// From this size in bytes on, a role or a user gets no more grants. The database stores no record
+/// of 2 GiB, and puts up to four records on one page, which has the same limit.
+const RECORD_BYTES_MAX: usize = 256 << 20;
 /// The user that must exist while authentication is on.
 const ROOT: &str = "root";
 
@@ -52,7 +55,9 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
         Rpc::AuthUserList => op::<pb::AuthUserListRequest>(request, OpRef::AuthUserList),
         Rpc::AuthUserDelete => op::<pb::AuthUserDeleteRequest>(request, OpRef::AuthUserDelete),
         Rpc::AuthUserGrantRole => {
-            op::<pb::AuthUserGrantRoleRequest>(request, OpRef::AuthUserGrantRole)
+            let user = decode::<pb::AuthUserGrantRoleRequest>(request)?.user;
+            check_record_size(reactor.link.state.auth.read().user_bytes(&user))?;
+            Ok(OpRef::AuthUserGrantRole(request))
         }
         Rpc::AuthUserRevokeRole => {
             op::<pb::AuthUserRevokeRoleRequest>(request, OpRef::AuthUserRevokeRole)
@@ -101,6 +106,20 @@ fn check_name_length(name: &str) -> Result<()> {
     let text =
         format!("etcdserver: the name of a user or role is longer than {NAME_BYTES_MAX} bytes");
     Err(Status::new(Code::InvalidArgument, text))
+}
+
+/// Rejects a grant to a role or user whose record already has this many bytes.
+///
+/// DIFF(etcd): etcd proposes grants until the record cannot be stored, which stops every member.
+fn check_record_size(bytes: usize) -> Result<()> {
+    if bytes < RECORD_BYTES_MAX {
+        return Ok(());
+    }
+    let text = format!(
+        "etcdserver: the role or user takes {} MiB or more in the database; revoke some of its grants first",
+        RECORD_BYTES_MAX >> 20
+    );
+    Err(Status::new(Code::FailedPrecondition, text))
 }
 
 /// `UserAdd`: the Raft log gets the hash of the password. A hash that the client sends is ignored,
@@ -317,5 +336,11 @@ mod tests {
     fn a_name_must_fit_into_a_key_of_the_database() {
         assert!(check_name_length(&"n".repeat(NAME_BYTES_MAX)).is_ok());
         assert!(check_name_length(&"é".repeat(NAME_BYTES_MAX / 2 + 1)).is_err());
+    }
+
+    #[test]
+    fn a_full_record_gets_no_more_grants() {
+        assert!(check_record_size(RECORD_BYTES_MAX - 1).is_ok());
+        assert!(check_record_size(RECORD_BYTES_MAX).is_err());
     }
 }

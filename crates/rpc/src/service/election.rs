@@ -143,9 +143,12 @@ async fn proclaim_value(
     leader: &LeaderKey,
     value: Bytes,
 ) -> Result<pb::ResponseHeader> {
+    // A missing key compares as created at revision 0, and none as created before that.
+    // DIFF(etcd): etcd creates the key for a caller that names no revision, who may then lead.
+    let revision = if leader.rev == 0 { -1 } else { leader.rev };
     let response = client
         .txn(&pb::TxnRequest {
-            compare: vec![concurrency::created_at(&leader.key, leader.rev)],
+            compare: vec![concurrency::created_at(&leader.key, revision)],
             success: vec![concurrency::put_op(&leader.key, value, leader.lease)],
             failure: Vec::new(),
         })

@@ -20,6 +20,7 @@ mod limits;
 mod locks;
 mod member;
 mod members;
+mod odd_requests;
 mod pings;
 mod quota;
 mod range_memory;

@@ -4,14 +4,16 @@
 
 use std::sync::Arc;
 
-use api::Error;
+use api::authpb::permission::Type;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::service::Rpc;
+use api::{Code, Error, Status};
 use auth::GrantPlan;
 use bytes::Bytes;
 use prost::Message;
 
+use super::check_record_size;
 use crate::call::CallInfo;
 use crate::reactor_state::{ReactorState, ReadOp};
 use crate::service::{Next, Result, decode, decode_for_voter, spawn, submit};
@@ -19,7 +21,12 @@ use crate::task::internal_client::{InternalClient, Origin, is_step};
 
 /// Defers a client's grant until this member knows the role's current permissions.
 pub(crate) fn start(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let _: pb::AuthRoleGrantPermissionRequest = decode_for_voter(reactor, request)?;
+    let pb::AuthRoleGrantPermissionRequest { perm, .. } = decode_for_voter(reactor, request)?;
+    // DIFF(etcd): etcd stores such a permission, which allows nothing, in place of the old one.
+    if perm.is_some_and(|perm| Type::try_from(perm.perm_type).is_err()) {
+        let text = "etcdserver: unknown permission type; grant READ, WRITE or READWRITE";
+        return Err(Status::fixed(Code::InvalidArgument, text));
+    }
     if is_step(call.key) {
         return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     }
@@ -33,7 +40,9 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
         return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     };
     // The reactor's own reader may be from before the read index.
-    let plan = reactor.link.state.auth.read().plan_grant(&name, &perm);
+    let users = reactor.link.state.auth.read().clone();
+    check_record_size(users.role_bytes(&name))?;
+    let plan = users.plan_grant(&name, &perm);
     if plan == GrantPlan::Alone {
         return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     }
