@@ -68,6 +68,16 @@ pub fn encode_bytes(out: &mut Vec<u8>, message: &[u8]) -> Result<usize, TooLarge
     Ok(message.len())
 }
 
+/// The length of the first frame in `frames`, with its prefix. The frames must be complete.
+#[inline]
+#[must_use]
+pub fn first_len(frames: &[u8]) -> usize {
+    match frames.first_chunk::<PREFIX_BYTES>() {
+        Some(&[_, len @ ..]) => PREFIX_BYTES + u32::from_be_bytes(len) as usize,
+        None => frames.len(),
+    }
+}
+
 fn append_prefix(out: &mut Vec<u8>, len: usize) -> Result<(), TooLarge> {
     let prefix = prefix(len)?;
     out.reserve(PREFIX_BYTES + len);

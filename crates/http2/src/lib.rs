@@ -3,7 +3,7 @@
 //!
 //! [`Server`] and [`Client`] are made from a [`Config`]. They return [`Event`]s and fill an
 //! [`Output`]. Both are plain data and belong to the code that owns the socket. They read no clock,
-//! start no tasks, take no locks, and know nothing of gRPC messages. The tests use the RFCs'
+//! start no tasks, take no locks, and know nothing of gRPC's encoding. The tests use the RFCs'
 //! examples, random input, and the `h2` crate as the other side; `http2-fuzz` compares the two
 //! libraries on random bytes.
 //!

@@ -1,5 +1,5 @@
-//! Fair queueing: decides which stream sends the next DATA frame. One frame is a stream's
-//! *quantum*.
+//! Fair queueing: decides which stream sends the next DATA frames. A stream's *quantum* is
+//! one full frame, or as many bytes in shorter ones.
 //!
 //! Streams with a short body and streams with a long one are served round-robin in separate queues,
 //! and each queue gets half of the bytes. A small message therefore waits for about one frame of

@@ -92,7 +92,7 @@ impl Stream {
 /// The unsent part of a body, and what follows it.
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
-    /// Invariant: no chunk is empty.
+    /// An empty chunk separates two messages. Invariant: the first and the last are not empty.
     chunks: VecDeque<Bytes>,
     /// Invariant: the sum of the chunks' lengths.
     bytes: usize,
@@ -140,24 +140,40 @@ impl SendQueue {
         self.bytes == 0
     }
 
-    pub(crate) fn push(&mut self, chunk: Bytes) {
-        if !chunk.is_empty() {
+    /// Appends the chunks of one message.
+    fn push(&mut self, message: impl IntoIterator<Item = Bytes>) {
+        let mut follows_message = !self.is_empty();
+        for chunk in message.into_iter().filter(|chunk| !chunk.is_empty()) {
+            if std::mem::take(&mut follows_message) {
+                self.chunks.push_back(Bytes::new());
+            }
             self.bytes += chunk.len();
             self.chunks.push_back(chunk);
         }
     }
 
-    /// Copies the chunks into one, so that the queue no longer refers to the caller's memory.
-    pub(crate) fn copy_to_owned(&mut self) {
-        if self.is_empty() {
-            return;
+    /// The unsent bytes of the first message, or `max` if there are more.
+    pub(crate) fn first_message_len(&self, max: usize) -> usize {
+        let mut length = 0;
+        for chunk in &self.chunks {
+            if chunk.is_empty() || length >= max {
+                break;
+            }
+            length += chunk.len();
         }
-        let mut merged = Vec::with_capacity(self.bytes);
-        self.chunks.drain(..).for_each(|chunk| merged.extend_from_slice(&chunk));
-        self.chunks.push_back(merged.into());
+        length.min(max)
     }
 
-    /// Moves the first `count` bytes to `output`.
+    /// Copies the messages, so that the queue no longer refers to the caller's memory.
+    pub(crate) fn copy_to_owned(&mut self) {
+        let mut chunks = std::mem::take(&mut self.chunks);
+        self.bytes = 0;
+        for message in chunks.make_contiguous().split(Bytes::is_empty) {
+            self.push([message.concat().into()]);
+        }
+    }
+
+    /// Moves the first `count` bytes, which belong to one message, to `output`.
     pub(crate) fn pop_to(&mut self, count: usize, output: &mut Output) {
         self.bytes -= count;
         let mut remaining = count;
@@ -176,6 +192,9 @@ impl SendQueue {
                 output.push(front.split_to(remaining));
                 remaining = 0;
             }
+        }
+        if self.chunks.front().is_some_and(Bytes::is_empty) {
+            self.chunks.pop_front();
         }
     }
 }
@@ -321,11 +340,11 @@ impl Streams {
         }
     }
 
-    /// Queues chunks of a stream's body.
+    /// Queues the chunks of one message of a stream's body.
     pub(crate) fn push(&mut self, slot: Slot, chunks: impl IntoIterator<Item = Bytes>) {
         let stream = self.at(slot);
         let before = stream.queue.bytes;
-        chunks.into_iter().for_each(|chunk| stream.queue.push(chunk));
+        stream.queue.push(chunks);
         stream.is_long =
             (stream.is_long && before > 0) || stream.queue.bytes > Account::SMALL_BYTES_MAX;
         let account = stream.account;

@@ -214,6 +214,14 @@ impl Frame {
         self.bytes.len() + self.splices.bytes() - self.start
     }
 
+    /// Removes and returns the messages before the last one. They must have no long key-value
+    /// pairs.
+    pub(crate) fn take_earlier_messages(&mut self) -> &[u8] {
+        let start = self.start;
+        self.start += self.len().saturating_sub(PREFIX_BYTES + self.message_len);
+        &self.bytes[start..self.start]
+    }
+
     /// The whole content, if it is contiguous and short enough to be copied.
     pub(crate) fn small(&self) -> Option<&[u8]> {
         let bytes = self.bytes.get(self.start..).unwrap_or_default();

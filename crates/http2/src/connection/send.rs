@@ -1,4 +1,7 @@
 //! Sends on streams: headers and trailers directly, bodies under flow control and round-robin.
+//!
+//! A body consists of *messages*, and a DATA frame never has bytes of two. Go's servers send in
+//! this way, and some gRPC clients decode only one message for each frame.
 
 use bytes::{Buf, Bytes};
 
@@ -10,8 +13,8 @@ use crate::{
     streams::{End, OwnedField, Slot},
 };
 
-/// Largest DATA frame that is sent, whatever the peer allows. The next stream is served after each
-/// frame.
+/// Largest DATA frame that is sent, whatever the peer allows. The next stream is served after this
+/// many bytes.
 pub(super) const DATA_FRAME_MAX: usize = 16_384;
 /// Tokens that each sent DATA frame returns to the token bucket for non-data frames: the peer may
 /// follow it with two WINDOW_UPDATEs and a PING that measures the RTT.
@@ -19,7 +22,7 @@ const SENT_DATA_REFUND: u32 = 4;
 
 #[expect(private_bounds, reason = "sealed: the two sides are in this crate")]
 impl<H: Side> Connection<H> {
-    /// Queues a copy of a chunk of the body. For small chunks.
+    /// Queues a copy of a message of the body. For small messages.
     pub fn send_data(&mut self, stream: StreamId, data: &[u8], end: bool) {
         let Some(slot) = self.find_open(stream) else { return };
         if self.try_send_now(slot, data, end) {
@@ -29,7 +32,33 @@ impl<H: Side> Connection<H> {
         self.after_push(slot, end);
     }
 
-    /// Queues several chunks of the body; large ones are not copied.
+    /// Queues a copy of several messages. `first_len` returns the length of the first message in
+    /// its argument, which is never empty.
+    pub fn send_messages(
+        &mut self,
+        stream: StreamId,
+        mut messages: &[u8],
+        first_len: impl Fn(&[u8]) -> usize,
+    ) {
+        let Some(slot) = self.find_open(stream) else { return };
+        loop {
+            if messages.is_empty() {
+                return;
+            }
+            let (first, rest) = messages.split_at(first_len(messages));
+            if !self.try_send_now(slot, first, false) {
+                break;
+            }
+            messages = rest;
+        }
+        let mut rest = Bytes::copy_from_slice(messages);
+        while !rest.is_empty() {
+            self.streams.push(slot, [rest.split_to(first_len(&rest))]);
+        }
+        self.after_push(slot, false);
+    }
+
+    /// Queues the chunks of one message of the body; large ones are not copied.
     pub fn send_bytes(
         &mut self,
         stream: StreamId,
@@ -125,7 +154,7 @@ impl<H: Side> Connection<H> {
         }
     }
 
-    /// Frames queued data, one frame per stream in round-robin order, until the output mark is
+    /// Frames queued data, one quantum per stream in round-robin order, until the output mark is
     /// reached or the connection's window is used up.
     pub(super) fn fill_output(&mut self) {
         let frame_max = self.data_frame_max();
@@ -136,29 +165,31 @@ impl<H: Side> Connection<H> {
         }
     }
 
-    /// Sends one DATA frame of a ready stream and, if that was the last, what follows the body.
+    /// Sends the DATA frames of a ready stream that fit into `frame_max` bytes and, if they were
+    /// the last, what follows the body.
     fn put_queued(&mut self, slot: Slot, frame_max: usize) {
-        let stream = self.streams.at(slot);
-        let length = stream
-            .queue
-            .len()
-            .min(frame_max)
-            .min(stream.send_window.available())
-            .min(self.send_window.available());
-        let consumed = stream.send_window.consume(length).and(self.send_window.consume(length));
-        assert!(consumed.is_ok(), "the frame was cut to both windows");
-        let id = stream.id;
-        let last = length == stream.queue.len();
-        let end = last && matches!(stream.queue.end, End::Data);
-        frame::put_header(self.output.buffer(), length, kind::DATA, end_flag(end), id);
-        self.streams.pop_to(slot, length, &mut self.output);
-        self.non_data_frame_tokens.refund(SENT_DATA_REFUND);
+        let mut quantum = frame_max;
+        loop {
+            let stream = self.streams.at(slot);
+            let window = stream.send_window.available().min(self.send_window.available());
+            let length = stream.queue.first_message_len(frame_max.min(window));
+            if length == 0 || length > quantum {
+                break;
+            }
+            quantum -= length;
+            let consumed = stream.send_window.consume(length).and(self.send_window.consume(length));
+            assert!(consumed.is_ok(), "the frame was cut to both windows");
+            let end = length == stream.queue.len() && matches!(stream.queue.end, End::Data);
+            frame::put_header(self.output.buffer(), length, kind::DATA, end_flag(end), stream.id);
+            self.streams.pop_to(slot, length, &mut self.output);
+            self.non_data_frame_tokens.refund(SENT_DATA_REFUND);
+        }
         let stream = self.streams.at(slot);
         if stream.above_watermark && stream.queue.len() <= self.config.writable_mark {
             stream.above_watermark = false;
-            self.pending_events.push_back(PendingEvent::Writable { stream: id });
+            self.pending_events.push_back(PendingEvent::Writable { stream: stream.id });
         }
-        if !last {
+        if !stream.queue.is_empty() {
             self.streams.wake(slot);
             return;
         }

@@ -129,8 +129,61 @@ fn data_waits_for_the_streams_window_and_trailers_for_the_data() {
     peer.server.send_data(ONE, b"ignored", false);
     assert_eq!(peer.written(), "< HEADERS 1\n< DATA 1 \"abcd\"");
     assert_eq!(peer.exchange(&window_update(1, 1)), "< DATA 1 \"e\"");
-    assert_eq!(peer.exchange(&window_update(1, 100)), "< DATA 1 \"fgh\"\n< HEADERS 1 END");
+    let rest = "< DATA 1 \"f\"\n< DATA 1 \"gh\"\n< HEADERS 1 END";
+    assert_eq!(peer.exchange(&window_update(1, 100)), rest);
     assert_eq!((peer.server.open_streams(), peer.server.unsent_total()), (0, 0));
+}
+
+#[test]
+fn a_frame_never_has_bytes_of_two_messages() {
+    let messages = ["ab", "c", "def", "ghi", "jk"];
+    // The window ends at each byte in turn.
+    for window in 0..=11 {
+        for copies in [false, true] {
+            let mut peer = peer_with_window(window);
+            peer.server.send_headers(ONE, 200, &[], false);
+            let first_len = |bytes: &[u8]| {
+                let first = messages.iter().find(|message| bytes.starts_with(message.as_bytes()));
+                first.expect("a message").len()
+            };
+            peer.server.send_messages(ONE, b"abcdef", first_len);
+            peer.server.send_bytes(ONE, ["g", "", "hi"].map(Bytes::from), false);
+            peer.server.send_bytes(ONE, [Bytes::new()], false);
+            peer.server.send_data(ONE, b"jk", true);
+            if copies {
+                peer.server.own_unwritten([ONE]);
+            }
+            let mut frames = peer.take();
+            peer.feed(&window_update(1, 100));
+            frames.extend(peer.take());
+            let got: Vec<&[u8]> = frames.iter().skip(1).map(|frame| &frame.payload[..]).collect();
+            let mut allowed = window as usize;
+            let cut = messages.map(|message| {
+                let (before, after) = message.as_bytes().split_at(allowed.min(message.len()));
+                allowed -= before.len();
+                [before, after]
+            });
+            let want: Vec<&[u8]> = cut.into_iter().flatten().filter(|p| !p.is_empty()).collect();
+            assert_eq!(got, want, "a window of {window}");
+            assert_eq!(peer.server.open_streams(), 0);
+        }
+    }
+}
+
+#[test]
+fn short_messages_get_as_many_bytes_in_a_turn_as_a_long_one() {
+    let mut peer = Peer::new(&Config::default(), &[(4, 0)]);
+    for id in [1, 3] {
+        peer.feed(&call(id, END_STREAM));
+        peer.server.send_headers(StreamId(id), 200, &[], false);
+    }
+    peer.server.send_messages(ONE, &vec![0; 20_000], |_| 100);
+    peer.server.send_data(StreamId(3), &vec![0; 20_000], false);
+    peer.feed(&frame(SETTINGS, 0, 0, &parameters(&[(4, 20_000)])));
+    let frames: Vec<Frame> = peer.take().into_iter().filter(|frame| frame.kind == 0).collect();
+    let turns = frames.chunk_by(|a, b| a.stream == b.stream);
+    let bytes: Vec<usize> = turns.map(|turn| turn.iter().map(|f| f.payload.len()).sum()).collect();
+    assert_eq!(bytes, [16_300, 16_384, 3700, 3616]);
 }
 
 #[test]

@@ -216,8 +216,8 @@ fn too_large(TooLarge { len }: TooLarge) -> Status {
 fn compress_each(frames: &[u8]) -> Vec<u8> {
     let mut compressed = Vec::new();
     let mut rest = frames;
-    while let Some(&[_, len @ ..]) = rest.first_chunk::<PREFIX_BYTES>() {
-        let (frame, after) = rest.split_at(PREFIX_BYTES + u32::from_be_bytes(len) as usize);
+    while !rest.is_empty() {
+        let (frame, after) = rest.split_at(frame::first_len(rest));
         let message = &frame[PREFIX_BYTES..];
         let packed = if message.len() <= COMPRESSED_BYTES_MAX { compress([message]) } else { None };
         compressed.extend_from_slice(packed.as_deref().unwrap_or(frame));

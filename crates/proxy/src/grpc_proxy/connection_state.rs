@@ -502,9 +502,9 @@ impl StreamHandle {
                 let fields = head_fields(head.proto_subtype, head.allows_gzip);
                 http2.send_headers(self.stream, 200, fields, false);
             }
-            // Copying a short chunk into the output is cheaper than queueing it.
-            if frames.len() < 4096 {
-                http2.send_data(self.stream, &frames, false);
+            // Copying short messages into the output is cheaper than queueing them.
+            if frames.len() < 4096 || api::frame::first_len(&frames) < frames.len() {
+                http2.send_messages(self.stream, &frames, api::frame::first_len);
             } else {
                 http2.send_bytes(self.stream, [frames.into_boxed_slice().into()], false);
             }

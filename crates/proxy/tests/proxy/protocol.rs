@@ -1,6 +1,7 @@
 //! A member and the proxy respond identically to unusual requests, with grpc-go's codes.
 
-use api::etcdserverpb::{RangeRequest, RangeResponse};
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{LeaseKeepAliveRequest, RangeRequest, RangeResponse, WatchRequest};
 use api::frame::PREFIX_BYTES;
 use api::service::Rpc;
 use grpc::server::{MessageReader, compress};
@@ -9,7 +10,7 @@ use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::{Link, Result, proxy, run, start};
+use crate::support::{Link, Result, proxy, run, start, watch_of};
 
 const GRPC: Field<'static> = Field::indexed("content-type", b"application/grpc");
 const GZIP: Field<'static> = Field::indexed("grpc-encoding", b"gzip");
@@ -215,6 +216,58 @@ fn only_a_read_ends_with_a_context_error_at_its_deadline() {
         ] {
             let response = request(&address, "POST", rpc, &fields, RANGE_OF_K).await?;
             assert_eq!(response.fields[2..].join(" "), expected, "{rpc:?}");
+        }
+        Ok(())
+    });
+}
+
+/// Sends a request `count` times on a stream, and expects that the first `responses` messages have
+/// a DATA frame each. They must be shorter than a frame.
+async fn expect_own_frames(
+    address: &str,
+    rpc: Rpc,
+    request: &impl prost::Message,
+    count: usize,
+    mut responses: usize,
+) -> Result {
+    let mut connection = Connection::open(address).await?;
+    let path = rpc.method().path;
+    let head =
+        http2::Request { method: "POST", scheme: "http", authority: "a", path, fields: &[GRPC] };
+    let stream = connection.http2.open(&head, false).map_err(|error| format!("{error:?}"))?;
+    let mut frame = Vec::new();
+    api::frame::encode_message(&mut frame, request).expect("a small message");
+    connection.http2.send_data(stream, &frame.repeat(count), false);
+    // A frame that spans two reads arrives in parts, and so may a message.
+    let mut message = Vec::new();
+    let check = |event: Event<'_, '_>| {
+        let Event::Data { data, .. } = event else { return None };
+        message.extend_from_slice(data);
+        let len = api::frame::first_len(&message).max(PREFIX_BYTES);
+        assert!(message.len() <= len, "two messages of {path} in a frame of {address}");
+        if message.len() == len {
+            message.clear();
+            responses = responses.saturating_sub(1);
+        }
+        (responses == 0).then_some(())
+    };
+    connection.run(check).await
+}
+
+#[test]
+fn member_and_proxy_send_each_message_in_a_frame_of_its_own() {
+    run(async |setup| {
+        let proxy = start("grpc-proxy", &setup.member, &[]).await?;
+        setup.direct_client.put("short", "v").await?;
+        setup.direct_client.put("long", vec![b'v'; 5000]).await?;
+        for address in [&setup.member, &proxy] {
+            for key in ["short", "long"] {
+                let request_union = Some(RequestUnion::CreateRequest(watch_of(key, 1)));
+                expect_own_frames(address, Rpc::Watch, &WatchRequest { request_union }, 50, 100)
+                    .await?;
+            }
+            let keep_alive = LeaseKeepAliveRequest { id: 7 };
+            expect_own_frames(address, Rpc::LeaseKeepAlive, &keep_alive, 100, 100).await?;
         }
         Ok(())
     });

@@ -45,7 +45,7 @@ impl ResponseWriter {
         engine.send_headers(stream, 200, fields, false);
     }
 
-    /// Sends the content of the frame, which is a single message if messages are compressed.
+    /// Sends the single message in the frame.
     pub(crate) fn send_message(&self, engine: &mut Server, stream: StreamId, frame: &mut Frame) {
         if self.compresses {
             frame.compress();

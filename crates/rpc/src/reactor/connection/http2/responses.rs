@@ -216,6 +216,10 @@ impl Http2 {
         if reactor.frame.is_borrowed() {
             self.borrowed_responses.push(stream);
         }
+        let earlier_messages = reactor.frame.take_earlier_messages();
+        if !earlier_messages.is_empty() {
+            self.engine.send_messages(stream, earlier_messages, api::frame::first_len);
+        }
         call.response.send_message(&mut self.engine, stream, &mut reactor.frame);
     }
 

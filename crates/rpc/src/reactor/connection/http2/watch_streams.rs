@@ -1,6 +1,7 @@
 //! Watch streams: sends the events of the watch hub as fast as the client reads them, and
 //! acknowledges them to the hub.
 
+use api::service::Rpc;
 use http2::{Account, StreamId};
 use mvcc::watch::{Kind, Response, Unsent};
 
@@ -9,8 +10,8 @@ use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 use crate::service::{CallState, CallStream, watch};
 
-/// Watch responses of a stream are gathered up to this many bytes and sent together. With one more
-/// response they usually still fit into one DATA frame.
+/// Watch responses of a stream are gathered up to this many bytes and handed to the connection
+/// together, which gives each its own DATA frames.
 const BATCH_BYTES_MAX: usize = 15 << 10;
 
 impl Http2 {
@@ -49,8 +50,16 @@ impl Http2 {
     }
 
     fn watch(&mut self, stream: StreamId) -> Option<&mut watch::WatchStream> {
-        match &mut self.calls.get_mut(&stream)?.state {
-            CallState::Stream(CallStream::Watch(watch)) => Some(watch),
+        self.watch_and_encoding(stream).map(|(watch, _)| watch)
+    }
+
+    /// A watch stream, and whether its responses are compressed.
+    fn watch_and_encoding(&mut self, stream: StreamId) -> Option<(&mut watch::WatchStream, bool)> {
+        let call = self.calls.get_mut(&stream)?;
+        match &mut call.state {
+            CallState::Stream(CallStream::Watch(watch)) => {
+                Some((watch, call.response.compresses()))
+            }
             _ => None,
         }
     }
@@ -81,13 +90,12 @@ impl Http2 {
         reactor.frame.clear();
         let mut new_responses = new_responses.iter();
         let mut unsent = self.unsent_events(stream);
-        while let Some(watch) = self.watch(stream) {
+        while let Some((watch, compresses)) = self.watch_and_encoding(stream) {
             let queued = watch.outbox.pop(unsent);
             let next_new = || new_responses.find(|response| watch.outbox.offer(response, unsent));
             let Some(response) = queued.as_ref().or_else(next_new) else { break };
-            if let Err(status) =
-                watch::respond(reactor, response, |reactor| self.add_to_batch(stream, reactor))
-            {
+            let send = |reactor: &mut _| self.add_to_batch(stream, compresses, reactor);
+            if let Err(status) = watch::respond(reactor, response, send) {
                 self.flush_batch(stream, reactor);
                 return self.finish(stream, status, reactor);
             }
@@ -103,11 +111,10 @@ impl Http2 {
     }
 
     /// Counts the last response in the reactor's frame, and sends the frame if it holds enough.
-    /// Compressed responses are sent one by one.
-    fn add_to_batch(&mut self, stream: StreamId, reactor: &mut ReactorState) {
-        let Some(call) = self.calls.get(&stream) else { return };
-        reactor.observer.on_sent(call.info.rpc, &reactor.frame, None);
-        if call.response.compresses() || reactor.frame.len() >= BATCH_BYTES_MAX {
+    /// A response that is compressed, or has long key-value pairs, ends the batch.
+    fn add_to_batch(&mut self, stream: StreamId, compresses: bool, reactor: &mut ReactorState) {
+        reactor.observer.on_sent(Rpc::Watch, &reactor.frame, None);
+        if compresses || reactor.frame.small().is_none_or(|batch| batch.len() >= BATCH_BYTES_MAX) {
             self.send_frame(stream, reactor);
             reactor.frame.clear();
         }
