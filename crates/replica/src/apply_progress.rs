@@ -18,6 +18,8 @@ pub(crate) struct ApplyProgress {
     current_tick: u64,
     /// The tick in which apply last made progress.
     progressed_at: u64,
+    /// The last tick in which an entry was applied, or none was on its way to apply.
+    current_at: u64,
 }
 
 #[derive(Debug)]
@@ -41,8 +43,22 @@ impl Batch {
 }
 
 impl ApplyProgress {
-    pub(crate) fn tick(&mut self) {
+    /// `is_storing` says that entries or a snapshot wait at an earlier stage.
+    pub(crate) fn tick(&mut self, is_storing: bool) {
         self.current_tick += 1;
+        if !is_storing && self.batches.is_empty() {
+            self.current_at = self.current_tick;
+        }
+    }
+
+    /// Records that the applied index has risen.
+    pub(crate) fn record_applied(&mut self) {
+        self.current_at = self.current_tick;
+    }
+
+    /// For how many ticks entries have waited at any stage, while none was applied.
+    pub(crate) fn stalled_ticks(&self) -> u64 {
+        self.current_tick - self.current_at
     }
 
     /// The last index that apply has been given, unless that is applied.

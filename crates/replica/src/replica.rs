@@ -138,6 +138,13 @@ impl Replica {
         self.applied
     }
 
+    /// Whether entries have waited for the WAL, the backend or apply for as long as a request may
+    /// take, and none was applied meanwhile. The other members may be any distance ahead then.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.apply_progress.stalled_ticks() >= u64::from(self.options.change_ticks)
+    }
+
     /// Whether something waits for the next [`Event::Applied`]. If not, a report that has only an
     /// index may wait for the next other event.
     #[must_use]
@@ -339,7 +346,11 @@ impl Replica {
         self.first_apply_ticks = self.first_apply_ticks.saturating_sub(1);
         self.wal_writes.tick();
         self.backoffs.tick();
-        self.apply_progress.tick();
+        self.apply_progress.tick(
+            !self.wal_writes.is_idle()
+                || !self.held_appends.is_empty()
+                || self.applied < self.installed_snapshot_index,
+        );
         self.forwarded.tick();
         self.held_appends.tick();
         if let Some(leases) = &mut self.leases {
@@ -508,7 +519,9 @@ impl Replica {
                 Err(err) => panic!("a committed configuration change is impossible: {err}"),
             }
         }
-        self.applied = index;
+        if std::mem::replace(&mut self.applied, index) < index {
+            self.apply_progress.record_applied();
+        }
         while let Some(response) = self.apply_progress.finish(index) {
             let _ = self.node.step_local(response);
         }

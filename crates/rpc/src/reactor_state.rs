@@ -7,7 +7,7 @@ mod pending;
 use std::sync::Arc;
 
 use api::etcdserverpb::ResponseHeader;
-use api::service::Kind;
+use api::service::{Kind, Rpc};
 use api::{Error, Status};
 use grpc::server::{Head, deadline_error, deadline_grace};
 use load::Load;
@@ -141,14 +141,21 @@ impl ReactorState {
             return Err(Error::NotSupportedForLearner);
         }
         self.observer.count_version(kind, api_version)?;
-        if head.requires_leader && !self.link.state.has_leader() {
+        if head.requires_leader && (!self.link.state.has_leader() || self.is_cut_off(head.rpc)) {
             return Err(Error::NoLeader);
         }
         Ok(())
     }
 
+    /// Whether a stall cuts an RPC off from the leader. Keep-alives still reach it, and their
+    /// leases would expire if they were rejected.
+    // DIFF(etcd): etcd serves these RPCs for as long as it hears heartbeats.
+    fn is_cut_off(&self, rpc: Rpc) -> bool {
+        self.link.state.is_stalled() && rpc != Rpc::LeaseKeepAlive
+    }
+
     /// Why an open call must end now: its deadline has passed, the member is fenced, or its stream
-    /// requires a leader and the leader is lost.
+    /// requires a leader and the leader is lost or this member has stalled.
     pub(crate) fn termination_status(&self, call: &CallInfo) -> Option<Status> {
         if call.is_expired(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
@@ -166,7 +173,9 @@ impl ReactorState {
             }
         }
         let needs_leader = call.requires_leader && !call.is_unary();
-        let is_lost = needs_leader && self.pending.leader.is_lost(&self.link.limits, self.now);
+        let is_lost = needs_leader
+            && (self.pending.leader.is_lost(&self.link.limits, self.now)
+                || self.is_cut_off(call.rpc));
         if is_lost { Some(Error::NoLeader.into()) } else { None }
     }
 

@@ -40,7 +40,7 @@ use super::connection_state::MemoryReservation;
 use super::key_range::KeyRange;
 use super::members::{MemberClients, is_transient};
 use access_check::{AccessChecks, check_access, check_batch};
-use broadcast::ReadyQueue;
+use broadcast::{Phase, ReadyQueue};
 use watcher::Watcher;
 
 pub(super) use ranges::WatchRanges;
@@ -293,9 +293,15 @@ impl WatchProxyStream<'_> {
         }
     }
 
-    /// Waits until all watchers have sent their events up to this revision.
+    /// Waits until all watchers have sent their events up to this revision. If no member accepts
+    /// streams that require a leader, one must also have sent progress, which a stalled one does
+    /// not.
     async fn wait_for_revision(&self, revision: i64) {
-        let is_behind = |watcher: &&Watcher| watcher.cursor().next_revision.get() <= revision;
+        let is_behind = |watcher: &&Watcher| {
+            let broadcast = watcher.broadcast();
+            watcher.cursor().next_revision.get() <= revision
+                || (broadcast.is_leaderless.get() && broadcast.phase.get() == Phase::CatchingUp)
+        };
         let request_progress =
             |watcher: &Watcher| watcher.broadcast().request_progress_to(revision);
         self.watchers.borrow().values().for_each(request_progress);

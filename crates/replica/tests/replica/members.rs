@@ -12,6 +12,7 @@ mod messages;
 mod placement;
 mod retention;
 mod stale_commit;
+mod stalls;
 mod standing;
 mod successors;
 mod ticks;

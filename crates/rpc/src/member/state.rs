@@ -62,6 +62,7 @@ pub struct State {
     standby: Option<Arc<Standby>>,
     is_superseded: AtomicBool,
     is_outvoted: AtomicBool,
+    is_stalled: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
     /// Notified when a call ends with "database space exceeded".
     pub(crate) no_space_notify: Arc<Notify>,
@@ -118,6 +119,7 @@ impl State {
             standby: None,
             is_superseded: AtomicBool::new(false),
             is_outvoted: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
             no_space_notify: Arc::default(),
             cluster_version: RwLock::default(),
@@ -173,6 +175,18 @@ impl State {
     #[doc(hidden)]
     pub fn set_outvoted(&self, is_outvoted: bool) {
         self.is_outvoted.store(is_outvoted, Ordering::Release);
+    }
+
+    /// Whether the member cannot store or apply entries; see [`replica::Replica::is_stalled`].
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
+    /// Publishes [`State::is_stalled`]. Only the server calls this.
+    #[doc(hidden)]
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Ordering::Relaxed);
     }
 
     /// The current gate, which decides which RPCs are served.

@@ -187,6 +187,9 @@ pub(crate) fn respond(
             message.cancel_reason = &reason;
         }
         Kind::Corrupted => return Err(super::corruption_status()),
+        // DIFF(etcd): etcd sends progress however long it has applied nothing. Clients take it for
+        // a sign that the member is healthy.
+        Kind::Progress if reactor.link.state.is_stalled() => return Ok(()),
         Kind::Progress => {}
         Kind::Events { events, prev_kv, fragment } => {
             let max_fragment_bytes =

@@ -473,6 +473,33 @@ async fn streams_that_need_a_leader_end_without_one() {
 }
 
 #[tokio::test]
+async fn a_stalled_member_serves_only_keep_alives_with_a_leader_and_sends_no_progress() {
+    const WITH_LEADER: &[(&str, &str)] = &[("hasleader", "true")];
+    let (member, client) = Member::start_with_client().await;
+    let mut keep_alives = client.open(KEEP_ALIVE, WITH_LEADER).await;
+    let mut needs = client.open(WATCH, WITH_LEADER).await;
+    needs.send(&create("a", |_| ()));
+    assert_eq!(next(&mut needs).await, "0@1 created");
+    let mut waits = watch_a(&client).await;
+    member.state.set_stalled(true);
+    assert_eq!(next(&mut needs).await, "end 14 etcdserver: no leader");
+    for path in [WATCH, RANGE] {
+        let rejected = client.call_with(path, WITH_LEADER, frame(&get())).await;
+        assert_eq!(rejected.error(), "14 etcdserver: no leader");
+    }
+    waits.send(&progress());
+    waits.send(&create("b", |_| ()));
+    assert_eq!(next(&mut waits).await, "1@1 created");
+    for stream in [&mut keep_alives, &mut client.open(KEEP_ALIVE, WITH_LEADER).await] {
+        stream.send(&pb::LeaseKeepAliveRequest { id: 7 });
+        assert_eq!(stream.next::<pb::LeaseKeepAliveResponse>().await.expect("a response").id, 7);
+    }
+    member.state.set_stalled(false);
+    waits.send(&progress());
+    assert_eq!(next(&mut waits).await, "-1@1");
+}
+
+#[tokio::test]
 async fn a_shutdown_ends_streams_and_lets_calls_finish() {
     let (member, client) =
         Member::with_client(rpc::Limits { drain_timeout: NEVER, ..limits() }).await;

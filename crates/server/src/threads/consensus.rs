@@ -225,6 +225,7 @@ impl<C: Clock> Consensus<C> {
                 let size = self.state.db_size.load(Ordering::Relaxed).cast_unsigned();
                 self.replica.handle(Event::DatabaseSize(size), &mut effects);
                 self.replica.handle(Event::Tick, &mut effects);
+                self.publish_stall();
                 self.publish_connections();
                 self.link_prober.publish(&self.replica);
                 self.promote_learner();
@@ -350,6 +351,24 @@ impl<C: Clock> Consensus<C> {
                 Err(error) => info!(learner, %error, "could not promote a learner yet"),
             }
         });
+    }
+
+    /// Publishes whether the member has stalled, and logs a change.
+    fn publish_stall(&self) {
+        let is_stalled = self.replica.is_stalled();
+        if is_stalled == self.state.is_stalled() {
+            return;
+        }
+        self.state.set_stalled(is_stalled);
+        if is_stalled {
+            warn!(
+                "this member has been unable to store or apply entries for the request timeout; \
+                 it rejects requests that require a leader, and sends no watch progress, until it \
+                 applies again; check whether its disk is full or hangs"
+            );
+        } else {
+            info!("this member applies entries again");
+        }
     }
 
     /// Publishes since when each of the other members has been connected.

@@ -192,7 +192,12 @@ impl Upstream {
                 self.metrics.events_coalescing.inc_by(coalesced as u64);
             }
         }
-        self.set_phase(if self.next_revision() > header.revision {
+        // A member that rejects streams which require a leader may have stalled. It then sends no
+        // progress, and so the proxy must not send any.
+        let is_unconfirmed = response.created
+            && broadcast.is_leaderless.get()
+            && self.next_revision() - 1 == header.revision;
+        self.set_phase(if self.next_revision() > header.revision && !is_unconfirmed {
             Phase::Current
         } else {
             Phase::CatchingUp
