@@ -13,7 +13,7 @@ use x509::Certificate;
 use crate::expiry::{self, Expiry};
 use crate::files::PEM_BYTES_MAX;
 use crate::reloaded::{HotReloaded, Sources};
-use crate::{Error, Options, key_pair};
+use crate::{Error, Options, Version, key_pair};
 
 /// A certificate with its key, which are reloaded when one of the files has changed.
 #[derive(Debug)]
@@ -35,11 +35,16 @@ impl Identity {
         let sources = Sources::new(options, &[cert, key], PEM_BYTES_MAX)?;
         let paths = (cert.to_owned(), key.to_owned());
         let (cert_path, key_path) = paths.clone();
+        let lacks_tls13 = options.max_version == Some(Version::V12);
         let parse = move |contents: &[&[u8]]| {
             let ((cert, key), [cert_pem, key_pem]) = (&paths, contents) else {
                 return Err(Error::Options("tls: a certificate needs two files".to_owned()));
             };
             let pair = key_pair::parse((cert, cert_pem), (key, key_pem))?;
+            if lacks_tls13 && key_pair::is_ml_dsa(&pair) {
+                let text = "tls: an ML-DSA certificate needs TLS 1.3; remove --tls-max-version";
+                return Err(Error::content(cert, text));
+            }
             if let Some(error) = key_pair::weak_signature(cert, &pair.cert) {
                 warn!("cert-file" = %cert.display(), error, "certificate has a weak signature");
             }

@@ -34,6 +34,12 @@ pub(crate) fn parse(
     Ok(CertifiedKey::new(chain, private))
 }
 
+/// Whether the key is one of ML-DSA.
+pub(crate) fn is_ml_dsa(pair: &CertifiedKey) -> bool {
+    let leaf = pair.cert.first().and_then(|der| Certificate::parse(der).ok());
+    leaf.is_some_and(|leaf| leaf.key().is_ml_dsa())
+}
+
 /// The first block that is labelled as a private key, or else the first that contains one.
 pub(crate) fn find_key(text: &[u8]) -> Option<Block> {
     // DIFF(etcd): etcd needs a label that ends with `PRIVATE KEY`.

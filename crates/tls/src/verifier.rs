@@ -6,7 +6,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509::{Algorithm, Certificate, Curve, Hash, Role};
+use x509::{Algorithm, Certificate, Curve, Hash, MlDsa, Role};
 
 use crate::Options;
 use crate::authorities::Authorities;
@@ -15,7 +15,7 @@ use crate::sessions::{SessionValidity, seconds};
 
 /// The accepted handshake signature schemes, the preferred one first, with the curve that each
 /// implies in TLS 1.3.
-const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
+const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 13] = [
     (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384), Some(Curve::P384)),
     (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256), Some(Curve::P256)),
     (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::Ecdsa(Hash::Sha512), Some(Curve::P521)),
@@ -26,6 +26,9 @@ const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
     (SignatureScheme::RSA_PKCS1_SHA512, Algorithm::RsaPkcs1(Hash::Sha512), None),
     (SignatureScheme::RSA_PKCS1_SHA384, Algorithm::RsaPkcs1(Hash::Sha384), None),
     (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::RsaPkcs1(Hash::Sha256), None),
+    (SignatureScheme::ML_DSA_44, Algorithm::MlDsa(MlDsa::P44), None),
+    (SignatureScheme::ML_DSA_65, Algorithm::MlDsa(MlDsa::P65), None),
+    (SignatureScheme::ML_DSA_87, Algorithm::MlDsa(MlDsa::P87), None),
 ];
 
 /// etcd's error for a certificate that is not on an allowlist.
@@ -183,9 +186,13 @@ fn verify_signature(
         .map_err(|error| reject(format!("tls: {error}")))?;
     let key = certificate.key();
     let is_valid = SCHEMES.iter().any(|&(scheme, algorithm, curve)| {
-        let fits_tls13 = !matches!(algorithm, Algorithm::RsaPkcs1(_)) && key.curve() == curve;
+        let fits_version = if is_tls13 {
+            !matches!(algorithm, Algorithm::RsaPkcs1(_)) && key.curve() == curve
+        } else {
+            !key.is_ml_dsa()
+        };
         scheme == signed.scheme
-            && (fits_tls13 || !is_tls13)
+            && fits_version
             && key.verify(algorithm, message, signed.signature()).is_ok()
     });
     if is_valid {

@@ -2,6 +2,7 @@
 //!
 //! Issuers are tried in Go's order and against Go's limit, so that both give up on the same chains.
 
+use crate::distrust::is_distrusted;
 use crate::key::RSA_BITS_MAX;
 use crate::{Certificate, Error, Roots, Validity, constraints, policies};
 
@@ -189,6 +190,9 @@ impl<'a> Search<'a> {
             self.rejections.key_usage_failures += 1;
         } else if let Err(error) = constraints::check(path) {
             self.rejections.names.get_or_insert(error);
+        } else if let Some(certificate) = path.iter().find(|certificate| is_distrusted(certificate))
+        {
+            self.rejections.distrusted.get_or_insert_with(|| certificate.name());
         } else {
             return Ok(path
                 .iter()
@@ -259,13 +263,21 @@ struct Rejections {
     names: Option<Error>,
     key_usage_failures: usize,
     policies: usize,
+    /// The name of the first certificate with a distrusted key.
+    distrusted: Option<String>,
 }
 
 impl Rejections {
     /// The error of a search that has failed. A rejected path is more informative than a dead end
     /// or a limit.
     fn explain(&self, failure: SearchError) -> Error {
-        let Self { names, key_usage_failures: usages, policies } = self;
+        let Self { names, key_usage_failures: usages, policies, distrusted } = self;
+        if let (Some(name), None, 0, 0) = (distrusted, names, usages, policies) {
+            return Error::Invalid(format!(
+                "no valid chains built: the key of certificate {} is distrusted; get a certificate from another authority",
+                gotext::quote(name.as_bytes())
+            ));
+        }
         let usage_text = format!("{usages} candidate chains with incompatible key usage, ");
         match (failure, names, usages, policies) {
             (SearchError::Limit(error) | SearchError::DeadEnd(error), None, 0, 0) => error,

@@ -10,7 +10,7 @@ use crate::schema::{
     self, DsaParameters, Oid, RsaPublicKey, SubjectPublicKeyInfo, Value, unsigned,
 };
 use crate::signature::unimplemented;
-use crate::{Algorithm, Error, Hash};
+use crate::{Algorithm, Error, Hash, MlDsa};
 
 /// The minimum accepted RSA key size.
 // DIFF(etcd): Go accepts keys of 1,024 bits.
@@ -36,6 +36,7 @@ enum Kind {
         point: Vec<u8>,
     },
     Ed25519(Vec<u8>),
+    MlDsa(MlDsa, Vec<u8>),
     /// DSA, which Go reads but does not use.
     Dsa,
     /// A key of an unknown algorithm, or one that cannot sign.
@@ -68,7 +69,10 @@ impl PublicKey {
                 return Err(Error::malformed("wrong Ed25519 public key size"));
             }
             "1.3.101.112" => Kind::Ed25519(bytes),
-            _ => Kind::Other,
+            oid => match MlDsa::identified_by(oid) {
+                Some(set) => parse_ml_dsa(set, parameters, bytes)?,
+                None => Kind::Other,
+            },
         };
         Ok(Self(kind))
     }
@@ -84,6 +88,12 @@ impl PublicKey {
     #[must_use]
     pub fn curve(&self) -> Option<Curve> {
         if let Kind::Ecdsa { curve, .. } = self.0 { Some(curve) } else { None }
+    }
+
+    /// Whether it is an ML-DSA key, which only TLS 1.3 can use.
+    #[must_use]
+    pub fn is_ml_dsa(&self) -> bool {
+        matches!(self.0, Kind::MlDsa(..))
     }
 
     /// Whether its algorithm is known. If not, Go skips the certificate in the search for an
@@ -131,6 +141,9 @@ impl PublicKey {
             (Kind::Ed25519(key), Algorithm::Ed25519) => {
                 check(&lc::ED25519, key, "x509: Ed25519 verification failure")
             }
+            (Kind::MlDsa(set, key), Algorithm::MlDsa(signed_with)) if *set == signed_with => {
+                check(ml_dsa(*set), key, "x509: ML-DSA verification failure")
+            }
             (Kind::Dsa | Kind::Other, _) => Err(unimplemented()),
             _ => Err(Error::WrongSignature("x509: the signature is for another kind of key")),
         }
@@ -172,6 +185,22 @@ fn parse_ecdsa(parameters: Option<Value<'_>>, point: Vec<u8>) -> Result<Kind, Er
     Ok(Kind::Ecdsa { curve, point })
 }
 
+fn parse_ml_dsa(set: MlDsa, parameters: Option<Value<'_>>, key: Vec<u8>) -> Result<Kind, Error> {
+    if parameters.is_some() {
+        return Err(Error::malformed("ML-DSA key encoded with illegal parameters"));
+    }
+    // aws-lc would also take a whole `SubjectPublicKeyInfo` as the key.
+    let key_bytes = match set {
+        MlDsa::P44 => 1312,
+        MlDsa::P65 => 1952,
+        MlDsa::P87 => 2592,
+    };
+    if key.len() != key_bytes {
+        return Err(Error::malformed("wrong ML-DSA public key size"));
+    }
+    Ok(Kind::MlDsa(set, key))
+}
+
 fn parse_dsa(parameters: Option<Value<'_>>, bytes: &[u8]) -> Result<Kind, Error> {
     let y = schema::parse(bytes, "invalid DSA public key")?;
     let parameters = parameters.and_then(|value| value.0.decode_as::<DsaParameters<'_>>().ok());
@@ -211,5 +240,13 @@ fn ecdsa(curve: Curve, hash: Hash) -> &'static dyn VerificationAlgorithm {
         (Curve::P521, Hash::Sha256) => &lc::ECDSA_P521_SHA256_ASN1,
         (Curve::P521, Hash::Sha384) => &lc::ECDSA_P521_SHA384_ASN1,
         (Curve::P521, Hash::Sha512) => &lc::ECDSA_P521_SHA512_ASN1,
+    }
+}
+
+fn ml_dsa(set: MlDsa) -> &'static dyn VerificationAlgorithm {
+    match set {
+        MlDsa::P44 => &lc::ML_DSA_44,
+        MlDsa::P65 => &lc::ML_DSA_65,
+        MlDsa::P87 => &lc::ML_DSA_87,
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! - `certificate` and `extensions` reject certificates with invalid fields;
 //! - `chain` searches for a path from the presented certificate to a trusted one;
-//! - `constraints` and `policies` check such a path as a whole;
+//! - `constraints`, `policies` and `distrust` check such a path as a whole;
 //! - `host` compares a certificate with the name of a server.
 //!
 //! `tests/x509/go.rs` compares all of this with Go on generated chains.
@@ -15,6 +15,7 @@
 mod certificate;
 mod chain;
 mod constraints;
+mod distrust;
 mod error;
 mod extensions;
 mod host;
@@ -33,5 +34,5 @@ pub use error::Error;
 pub use key::{Curve, PublicKey, RSA_BITS_MAX, RSA_BITS_MIN};
 pub use revocation::Revoked;
 pub use roots::Roots;
-pub use signature::{Algorithm, Hash};
+pub use signature::{Algorithm, Hash, MlDsa};
 pub use validity::Validity;

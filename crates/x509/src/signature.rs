@@ -14,6 +14,32 @@ pub enum Algorithm {
     Ecdsa(Hash),
     /// Ed25519.
     Ed25519,
+    /// ML-DSA, without a context.
+    // DIFF(etcd): etcd 3.7 is built with Go 1.26, and Go has ML-DSA since 1.27.
+    MlDsa(MlDsa),
+}
+
+/// A parameter set of ML-DSA (FIPS 204).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MlDsa {
+    /// ML-DSA-44.
+    P44,
+    /// ML-DSA-65.
+    P65,
+    /// ML-DSA-87.
+    P87,
+}
+
+impl MlDsa {
+    /// The parameter set with this identifier, which is the same for keys and signatures.
+    pub(crate) fn identified_by(oid: &str) -> Option<Self> {
+        match oid {
+            "2.16.840.1.101.3.4.3.17" => Some(Self::P44),
+            "2.16.840.1.101.3.4.3.18" => Some(Self::P65),
+            "2.16.840.1.101.3.4.3.19" => Some(Self::P87),
+            _ => None,
+        }
+    }
 }
 
 /// The hash function of a signature.
@@ -56,7 +82,10 @@ impl SignatureAlgorithm {
             "1.2.840.113549.1.1.5" | "1.3.14.3.2.29" => return Self::Insecure("SHA1-RSA"),
             "1.2.840.10045.4.1" => return Self::Insecure("ECDSA-SHA1"),
             "1.2.840.10040.4.3" => return Self::Insecure("DSA-SHA1"),
-            _ => return Self::Unknown,
+            oid => match MlDsa::identified_by(oid) {
+                Some(set) if algorithm.parameters.is_none() => Algorithm::MlDsa(set),
+                _ => return Self::Unknown,
+            },
         })
     }
 

@@ -1,10 +1,10 @@
 //! Which certificates each side accepts, and which error the other side gets.
 
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 use testkit::authority::{Authority, HERE, params};
-use tls::{CipherSuite, Version};
+use tls::{Acceptor, CipherSuite, Version};
 
-use crate::pairs::{HandshakeResult, TestDir, handshake, issue_options};
+use crate::pairs::{HandshakeResult, TestDir, handshake, issue_options, options};
 
 const BAD_CERTIFICATE_ALERT: &str = "remote error: tls: bad certificate";
 
@@ -23,6 +23,26 @@ fn a_handshake_succeeds_with_a_shared_authority() {
             assert_eq!(outcome.server_text(), "served root");
             outcome.client.expect("served");
         }
+    }
+}
+
+#[test]
+fn both_sides_may_have_ml_dsa_keys_in_tls_1_3() {
+    let dir = TestDir::new();
+    let authority = Authority::new("CA");
+    for set in [&rcgen::PKCS_ML_DSA_44, &rcgen::PKCS_ML_DSA_65, &rcgen::PKCS_ML_DSA_87] {
+        let key = KeyPair::generate_for(set).expect("a key");
+        let cert = params("both", HERE).signed_by(&key, &authority.issuer).expect("a certificate");
+        let mut both = options(
+            &dir.write("crt", cert.pem()),
+            &dir.write("key", key.serialize_pem()),
+            &dir.write("ca", &authority.pem),
+        );
+        let outcome = handshake(&both, &both, "localhost");
+        assert_eq!([outcome.server_text(), outcome.client_text()], ["served both", "served"]);
+        both.max_version = Some(Version::V12);
+        let error = Acceptor::new(&both, &[]).expect_err("no client could connect");
+        assert!(error.to_string().contains("needs TLS 1.3"), "{error}");
     }
 }
 

@@ -2,7 +2,7 @@
 //! generates.
 //!
 //! The results differ between releases of Go, so this test reads a recorded sample.
-//! `conformance/chains.sh` runs it on thousands of chains from the pinned release, whose file it
+//! `conformance/chains.sh` runs it on thousands of chains from the Go in use, whose file it
 //! names in `CHAINS_FILE`.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]

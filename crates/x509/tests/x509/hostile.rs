@@ -1,10 +1,12 @@
 //! Chains and CRLs that are malformed, or crafted to be expensive to verify.
 
+use data_encoding::BASE64;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, GeneralSubtree,
-    IsCa, Issuer, KeyIdMethod, KeyPair, NameConstraints, RevokedCertParams, date_time_ymd,
+    IsCa, Issuer, KeyIdMethod, KeyPair, NameConstraints, PublicKeyData, RevokedCertParams,
+    SignatureAlgorithm, date_time_ymd,
 };
 use testkit::fuzz::chain;
 use x509::{Certificate, Revoked, Role, Roots};
@@ -53,6 +55,53 @@ fn long_chains_are_rejected_at_the_stated_limits() {
     assert_eq!(last(100), format!("{too_long}it has 100 certificates, and at most 32 are allowed"));
     // The number alone decides, before anything is parsed.
     assert_eq!(subjects[0].verify_chain(&vec![Vec::new(); 100]), last(100));
+}
+
+/// A P-384 key whose private half the test does not have.
+struct ForeignKey(Vec<u8>);
+
+impl PublicKeyData for ForeignKey {
+    fn der_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &rcgen::PKCS_ECDSA_P384_SHA384
+    }
+}
+
+#[test]
+fn a_distrusted_key_is_rejected_even_in_the_bundle() {
+    const POINT: &[u8] = b"BOee2cBKl3PEc15RER2oWsK9XmSrN0uA4Sy8IDjsHk8OO4EvyYWeHmevsE4vi8l/dIW6ZaqRHuik5Fti1cwD1WvmeLPDjLTck3yiRg4jhFPIkpNdKdRPkeFWBrY8ztq0aA==";
+    let key = ForeignKey(BASE64.decode(POINT).expect("base64"));
+    let root = Subject::new("root", Vec::new());
+    let signed = Subject::new("bad", Vec::new()).params.signed_by(&key, &root.issuer());
+    let der = signed.expect("a certificate").der().to_vec();
+    let error = root.verify_chain(std::slice::from_ref(&der));
+    assert!(error.starts_with(r#"x509: no valid chains built: the key of certificate "bad" is"#));
+
+    let mut roots = Roots::default();
+    roots.add(Certificate::parse(&der).expect("a root"));
+    let verified = roots.verify(&der, &[[0; 0]; 0], Role::Client, NOW);
+    assert_eq!(verified.expect_err("distrusted").to_string(), error);
+}
+
+#[test]
+fn ml_dsa_signatures_are_verified() {
+    let sets = [&rcgen::PKCS_ML_DSA_44, &rcgen::PKCS_ML_DSA_65, &rcgen::PKCS_ML_DSA_87];
+    let subject = |name, set| Subject {
+        key: KeyPair::generate_for(set).expect("a key"),
+        ..Subject::new(name, Vec::new())
+    };
+    for set in sets {
+        let root = subject("root", set);
+        let leaf = subject("leaf", set);
+        assert_eq!(root.verify_chain(&[root.sign(&leaf)]), "accepted");
+        for forged_set in sets {
+            let error = root.verify_chain(&[subject("root", forged_set).sign(&leaf)]);
+            assert!(error.contains("signed by unknown authority"), "{error}");
+        }
+    }
 }
 
 #[test]
