@@ -75,7 +75,12 @@ pub(crate) fn main(arguments: &[String], process_env: Environment) -> ExitCode {
     };
     invocation.flags.extend_from_slice(flags);
     let mut problems: Vec<_> = invocation.warnings.into_iter().map(Problem::warning).collect();
-    problems.extend(check(&invocation.flags, &invocation.variables.into_iter().collect()));
+    let godebug = invocation.variables.remove("GODEBUG").unwrap_or_default();
+    problems.extend(check(
+        &invocation.flags,
+        &invocation.variables.into_iter().collect(),
+        &godebug,
+    ));
     let would_start = problems.iter().all(|problem| !problem.stops_start);
     // A tree of all problems would take many times the memory of their text.
     let problems: Vec<_> = problems.iter().map(|problem| problem.to_json().to_string()).collect();
@@ -100,7 +105,7 @@ fn read_invocation(sources: &[Source<'_>], process_env: Environment) -> Result<I
         });
     }
     let mut invocation = source::read(sources)?;
-    invocation.variables.retain(|name, _| name.starts_with("ETCD_"));
+    invocation.variables.retain(|name, _| name.starts_with("ETCD_") || name == "GODEBUG");
     if let Some(directory) = &invocation.directory {
         let describe_error =
             |error| format!("{}: {}", directory.display(), gotext::os_error(&error));
@@ -113,12 +118,13 @@ fn read_invocation(sources: &[Source<'_>], process_env: Environment) -> Result<I
     Ok(invocation)
 }
 
-fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
+fn check(arguments: &[String], environment: &Environment, godebug: &str) -> Vec<Problem> {
     let (flags, mut problems) = split_invalid_flags(arguments);
     match options::read(&flags, environment) {
         Ok(Action::Run(options)) => {
             let (errors, warnings) = warnings::collect(|| check_options(&options));
             problems.extend(errors.into_iter().chain(warnings));
+            problems.extend(godebug_problem(&options.config, godebug));
         }
         Ok(Action::Version) => {
             problems.push(Problem::error("with --version, the server prints its version and ends"));
@@ -166,6 +172,19 @@ fn usage_problem(error: UsageError) -> Problem {
             Problem { advice, ..Problem::error(message) }
         }
     }
+}
+
+/// The launch checks only this process's own `GODEBUG`, and not that of a source.
+fn godebug_problem(config: &server::Config, godebug: &str) -> Option<Problem> {
+    let urls = [
+        &config.listen_peer_urls,
+        &config.listen_client_urls,
+        &config.listen_client_http_urls,
+        &config.listen_metrics_urls,
+    ];
+    let uses_tls = urls.into_iter().flatten().any(|url| url.is_secure());
+    let error = server::tls::check_godebug(godebug).err().filter(|_| uses_tls)?;
+    Some(Problem::error(error.to_string()))
 }
 
 /// Runs the checks of `run` and of the member's launch, and returns their errors.

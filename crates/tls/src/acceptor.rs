@@ -157,6 +157,7 @@ impl Acceptor {
     /// # Errors
     /// If a file is missing or invalid, or the options contradict each other.
     pub fn new(options: &Options, protocols: &[&str]) -> Result<Self, Error> {
+        crate::check_process_godebug()?;
         check_pairs(options)?;
         let (Some(cert), Some(key)) = (&options.cert, &options.key) else {
             return Err(Error::Options(

@@ -5,19 +5,21 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use rustls::ClientConfig;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, HandshakeKind};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
 use crate::authorities::Authorities;
 use crate::bundle::Bundle;
+use crate::failure::TranslatedError;
 use crate::go_errors::translate;
 use crate::identity::Identity;
+use crate::revocation::Revocations;
 use crate::sessions::SessionValidity;
 use crate::verifier::{AllowedNames, ServerVerifier};
-use crate::{Error, Expiry, Options, Stream, system};
+use crate::{Error, Expiry, Failure, Options, Stream, check_process_godebug, system};
 use x509::Certificate;
 
 /// Opens TLS connections to servers. Clones share the files' contents and the sessions that can be
@@ -30,6 +32,7 @@ struct Inner {
     protocols: Vec<Vec<u8>>,
     identity: Option<Arc<Identity>>,
     trust: Trust,
+    crl: Option<Revocations>,
     /// `None` until the first connection.
     config: Mutex<Option<CachedConfig>>,
 }
@@ -82,6 +85,10 @@ impl Connector {
     /// # Errors
     /// If a file is missing or invalid, or the options contradict each other.
     pub fn new(options: &Options, protocols: &[&str]) -> Result<Self, Error> {
+        // Without any file, a connector may never be used, and so only its connections fail.
+        if options.has_cert() || options.trusted_ca.is_some() {
+            check_process_godebug()?;
+        }
         let identity = client_identity(options)?.map(Arc::new);
         let trust = match Bundle::read(options)? {
             _ if options.insecure_skip_verify => Trust::Any,
@@ -90,8 +97,9 @@ impl Connector {
         };
         let protocols: Vec<Vec<u8>> =
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        let crl = Revocations::read(options)?;
         let options = options.clone();
-        let inner = Inner { options, protocols, identity, trust, config: Mutex::new(None) };
+        let inner = Inner { options, protocols, identity, trust, crl, config: Mutex::new(None) };
         // Reports unusable versions and cipher suites now, rather than with the first connection.
         inner.new_config(None, None, Arc::default())?;
         Ok(Self(Arc::new(Mutex::new(Arc::new(inner)))))
@@ -145,6 +153,7 @@ impl Connector {
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
+        check_process_godebug().map_err(io::Error::other)?;
         let unbracketed_host =
             host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let inner = self.inner();
@@ -157,6 +166,18 @@ impl Connector {
         };
         let config = config.map_err(io::Error::other)?;
         let stream = TlsConnector::from(config).connect(name, io).await.map_err(translate)?;
+        // DIFF(etcd): etcd checks only the certificates of incoming connections.
+        let (_, connection) = stream.get_ref();
+        if let Some(crl) = &inner.crl
+            && let Err(text) = crl.check(connection.peer_certificates().unwrap_or_default()).await
+        {
+            // A resumed session keeps its first certificate, and the server may have a new one.
+            if connection.handshake_kind() == Some(HandshakeKind::Resumed) {
+                *inner.config.lock() = None;
+            }
+            let failure = Some(Failure::InvalidCertificate);
+            return Err(io::Error::other(TranslatedError { text, failure }));
+        }
         Ok(Stream::new(stream.into(), None))
     }
 

@@ -10,22 +10,23 @@ use rustls::crypto::aws_lc_rs::kx_group::{
 };
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 
+use crate::godebug;
+
 type Group = &'static dyn SupportedKxGroup;
 
 /// The groups of this process. As in Go, `GODEBUG` can turn the hybrids off, because some firewalls
 /// drop their long hello.
 pub(crate) fn groups() -> Vec<Group> {
-    groups_for_godebug(&std::env::var("GODEBUG").unwrap_or_default())
+    groups_for_godebug(&godebug::of_process())
 }
 
 // DIFF(etcd): Go also has P-521 and SecP384r1MLKEM1024, and a FIPS mode that leaves X25519 out.
 fn groups_for_godebug(godebug: &str) -> Vec<Group> {
-    let is_on =
-        |name: &str| godebug.rsplit(',').find_map(|word| word.strip_prefix(name)) != Some("0");
+    let is_on = |name: &str| godebug::value(godebug, name) != Some("0");
     let mut groups = vec![X25519MLKEM768, SECP256R1MLKEM768, X25519, SECP256R1, SECP384R1];
     groups.retain(|group| match group.name() {
-        NamedGroup::X25519MLKEM768 => is_on("tlsmlkem="),
-        NamedGroup::secp256r1MLKEM768 => is_on("tlsmlkem=") && is_on("tlssecpmlkem="),
+        NamedGroup::X25519MLKEM768 => is_on("tlsmlkem"),
+        NamedGroup::secp256r1MLKEM768 => is_on("tlsmlkem") && is_on("tlssecpmlkem"),
         _ => true,
     });
     groups

@@ -6,8 +6,9 @@
 //!
 //! Each handshake checks whether the files with the certificate, the key, the CA bundle or the CRL
 //! have changed, and reloads them if so. An invalid new file is reported, and the previous contents
-//! stay in use. A pipe is read once: [`Options`] and their clones keep its contents. Certificates
-//! and keys can also come from memory: see [`Options::with_cert_pem`].
+//! stay in use, but an invalid CRL rejects every certificate. A pipe is read once: [`Options`] and
+//! their clones keep its contents. Certificates and keys can also come from memory: see
+//! [`Options::with_cert_pem`].
 //!
 //! rustls implements the protocol. The crate `x509` verifies certificates by Go's rules
 //! (`verifier`), and errors have Go's messages (`go_errors`), because that is what users of etcd
@@ -30,6 +31,7 @@ mod expiry;
 mod failure;
 mod files;
 mod go_errors;
+mod godebug;
 mod identity;
 #[cfg(feature = "server")]
 mod in_use;
@@ -38,7 +40,6 @@ mod key_pair;
 mod memory;
 mod options;
 mod reloaded;
-#[cfg(feature = "server")]
 mod revocation;
 #[cfg(feature = "server")]
 mod self_signed;
@@ -54,6 +55,7 @@ pub use connector::Connector;
 pub use error::Error;
 pub use expiry::Expiry;
 pub use failure::Failure;
+pub use godebug::{check_godebug, check_process_godebug};
 #[cfg(feature = "server")]
 pub use in_use::InUse;
 pub use options::{CipherSuite, Options, Version};

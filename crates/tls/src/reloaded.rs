@@ -22,8 +22,8 @@ const REREAD_BYTES_MAX: u64 = 1 << 20;
 
 /// Parses the contents of the files, which are in the order of their paths.
 type Parse<T> = Box<dyn Fn(&[&[u8]]) -> Result<T, Error> + Send + Sync>;
-/// Reports a changed file that is invalid.
-type Report = Box<dyn Fn(&Error) + Send + Sync>;
+/// Reports a changed file that is invalid. Returns the value to use instead of the previous one.
+type Report<T> = Box<dyn Fn(&Error) -> Option<T> + Send + Sync>;
 
 /// The files of one value.
 #[derive(Default)]
@@ -34,11 +34,11 @@ pub(crate) struct Sources {
     bytes_max: u64,
 }
 
-/// A value parsed from the last valid version of its files.
+/// A value parsed from files, which follows their changes.
 pub(crate) struct HotReloaded<T> {
     sources: Sources,
     parse: Parse<T>,
-    report: Report,
+    report: Report<T>,
     state: Mutex<State<T>>,
 }
 
@@ -71,21 +71,25 @@ impl<T> std::fmt::Debug for HotReloaded<T> {
 
 impl<T> HotReloaded<T> {
     /// Reads the files for the first time. Later, `report` is called when a changed file is
-    /// invalid.
+    /// invalid, and the previous value stays.
     pub(crate) fn read(
         sources: Sources,
         parse: impl Fn(&[&[u8]]) -> Result<T, Error> + Send + Sync + 'static,
         report: impl Fn(&Error) + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        Self::read_or(sources, parse, report, Err)
+        let keep_previous = move |error: &Error| {
+            report(error);
+            None
+        };
+        Self::read_or(sources, parse, keep_previous, Err)
     }
 
-    /// Like [`HotReloaded::read`], for files that may be created later: until they are valid, the
-    /// value is the result of `fallback`.
+    /// Like [`HotReloaded::read`], with values for invalid files: `fallback` gives the first one,
+    /// and `report` the later ones.
     pub(crate) fn read_or(
         sources: Sources,
         parse: impl Fn(&[&[u8]]) -> Result<T, Error> + Send + Sync + 'static,
-        report: impl Fn(&Error) + Send + Sync + 'static,
+        report: impl Fn(&Error) -> Option<T> + Send + Sync + 'static,
         fallback: impl Fn(Error) -> Result<T, Error>,
     ) -> Result<Self, Error> {
         let file_versions = sources.file_versions();
@@ -119,7 +123,7 @@ impl<T> HotReloaded<T> {
         Self {
             sources: Sources::default(),
             parse: Box::new(|_| Err(Error::Options("tls: there is no file".to_owned()))),
-            report: Box::new(|_| {}),
+            report: Box::new(|_| None),
             state: Mutex::new(state),
         }
     }
@@ -131,7 +135,7 @@ impl<T> HotReloaded<T> {
         self.state.try_lock()?.value_for(&file_versions)
     }
 
-    /// Returns the current value; if the files are invalid, the last valid one.
+    /// Returns the current value, and reads the files again if they have changed.
     pub(crate) fn get(&self) -> Arc<T> {
         let mut state = self.state.lock();
         let file_versions = self.sources.file_versions();
@@ -151,7 +155,11 @@ impl<T> HotReloaded<T> {
             });
             match parsed {
                 Ok(new) => (state.value, state.malformed_blocks) = new,
-                Err(error) => (self.report)(&error),
+                Err(error) => {
+                    if let Some(value) = (self.report)(&error) {
+                        state.value = Arc::new(value);
+                    }
+                }
             }
         }
         Arc::clone(&state.value)

@@ -16,8 +16,9 @@ use crate::{Error, Options};
 
 type Lists = Result<Revoked, String>;
 
-/// CRLs, which are reloaded when the file has changed. It may be missing when the server starts.
-/// Until it is valid, every client with a certificate is rejected with that error message.
+/// CRLs, which are reloaded when the file has changed. While it is missing or invalid, every
+/// certificate is rejected with that error message, since the file may have been meant to revoke
+/// it.
 #[derive(Debug)]
 pub(crate) struct Revocations {
     lists: Arc<HotReloaded<Lists>>,
@@ -40,20 +41,19 @@ impl Revocations {
         let parse = move |contents: &[&[u8]]| {
             parse(&path, contents.first().copied().unwrap_or_default()).map(Ok)
         };
-        let report = move |error: &Error| {
+        let reject_all = move |error: &Error| -> Lists {
             warn!(
                 "crl-file" = %report_path.display(),
                 %error,
-                "failed to load the certificate revocation list; the previous list stays in use, and without one, every \
-                 certificate is refused until the file is valid"
+                "failed to load the certificate revocation list; every certificate is refused until the file is valid"
             );
+            Err(error.to_string())
         };
-        let report_first = report.clone();
-        let reject_all = |error: Error| {
-            report_first(&error);
-            Ok(Err(error.to_string()))
-        };
-        HotReloaded::read_or(sources, parse, report, reject_all).map(Self::new).map(Some)
+        let at_first = reject_all.clone();
+        let later = move |error: &Error| Some(reject_all(error));
+        HotReloaded::read_or(sources, parse, later, |error| Ok(at_first(&error)))
+            .map(Self::new)
+            .map(Some)
     }
 
     fn new(lists: HotReloaded<Lists>) -> Self {
@@ -79,7 +79,7 @@ impl Revocations {
             let started = Instant::now();
             let lists = source.get();
             *last_reload = Some(Reload { started, lists: Arc::clone(&lists) });
-            // The client may have disconnected.
+            // The handshake may have been given up.
             let _ = sender.send(lists);
         };
         // If no thread can start, a stall is better than accepting a revoked certificate.
@@ -106,9 +106,8 @@ impl Revocations {
 }
 
 impl Options {
-    /// Checks that the CRL is valid now, if there is one. [`Acceptor::new`](crate::Acceptor::new)
-    /// also accepts one that is missing or invalid, and then rejects every client with a
-    /// certificate.
+    /// Checks that the CRL is valid now, if there is one. Servers and clients also start with one
+    /// that is missing or invalid, and then reject every certificate.
     ///
     /// # Errors
     /// If the file cannot be read, or is not a CRL.

@@ -222,7 +222,11 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
         builder = builder
             .with_config(Key::StsEndpoint, format!("https://sts.{region}.{AWS_CHINA_DOMAIN}"));
     }
-    if let Some(endpoint) = endpoint(bucket, options.s3_endpoint.as_ref(), &variables)? {
+    let endpoint = endpoint(bucket, options.s3_endpoint.as_ref(), &variables)?;
+    if endpoint.as_ref().is_none_or(|endpoint| endpoint.scheme() != "http") {
+        tls::check_process_godebug().map_err(|error| error.to_string())?;
+    }
+    if let Some(endpoint) = endpoint {
         let is_http = endpoint.scheme() == "http";
         builder = builder
             .with_allow_http(is_http)

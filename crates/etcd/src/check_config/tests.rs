@@ -88,7 +88,7 @@ fn only_an_unknown_flag_has_advice() {
 
 #[test]
 fn the_default_tokens_are_no_problem_and_a_wrong_cost_is_one() {
-    let check = |flag: &str| check(&["--data-dir=unused", flag].map(String::from), &Vec::new());
+    let check = |flag: &str| check(&["--data-dir=unused", flag].map(String::from), &Vec::new(), "");
     assert_eq!(check("--auth-token=simple"), []);
     let problems = check("--bcrypt-cost=1");
     assert!(matches!(&problems[..], [only] if only.message.contains("bcrypt")), "{problems:?}");
@@ -194,5 +194,16 @@ fn all_files_of_a_source_share_one_budget() {
     for result in [read_env_files(5), unit::read(&including_unit), unit::read(&extended_unit)] {
         let error = describe(result);
         assert!(error.contains("expands to more than 4194304 bytes"), "{error}");
+    }
+}
+
+#[test]
+fn a_restriction_in_godebug_stops_only_a_member_with_tls() {
+    for (scheme, is_refused) in [("http", false), ("https", true)] {
+        let url = format!("--listen-peer-urls={scheme}://127.0.0.1:2380");
+        let problems = check(&["--data-dir=unused".to_owned(), url], &Vec::new(), "tlskex=pq");
+        let is_refusal =
+            |problem: &Problem| problem.stops_start && problem.message.contains("tlskex");
+        assert_eq!(problems.iter().any(is_refusal), is_refused, "{problems:?}");
     }
 }

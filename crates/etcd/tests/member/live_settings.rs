@@ -295,7 +295,9 @@ fn a_tls_file_that_cannot_be_used_is_rejected_at_once() {
     fs::copy(scratch.join("ca.crt"), scratch.join("other.crt")).expect("a file");
     fs::remove_file(scratch.join("revoked.crl")).expect("removed");
     assert_rejected("trusted-ca-file", &authority.path("other.crt"), "revoked.crl");
+    authority.revoke(&[]);
     assert!(authority.client(Some("client"), "http/1.1").is_served(&server.address, "/health"));
+    fs::remove_file(scratch.join("revoked.crl")).expect("removed");
     make_pipe(&scratch.join("revoked.crl"));
     assert_rejected("trusted-ca-file", &authority.path("other.crt"), "revoked.crl");
 }

@@ -180,8 +180,16 @@ fn certificates_are_revoked_while_the_server_runs() {
     dir.write("crl", list(&[&[0x1a, 0x2b]]).pem().expect("PEM"));
     let revoked = "transport: certificate serial 1a2b revoked";
     assert_eq!((handshake(&one), handshake(&two)), (revoked.into(), "served two".into()));
-    dir.write("crl", "nonsense");
-    assert_eq!((handshake(&one), handshake(&two)), (revoked.into(), "served two".into()));
+    // A broken list may have been meant to revoke anyone.
+    let whole = list(&[]).der().to_vec();
+    for broken in [&b"nonsense"[..], b"", &whole[..whole.len() - 1]] {
+        dir.write("crl", &whole);
+        assert_eq!(handshake(&two), "served two");
+        dir.write("crl", broken);
+        assert!(handshake(&two).contains("malformed crl"));
+    }
+    fs::remove_file(dir.path("crl")).expect("a file");
+    assert!(handshake(&two).contains("no such file"));
     dir.write("crl", list(&[]).der().as_ref());
     assert_eq!(handshake(&one), "served one");
     // When the client has a new certificate, the server must not use the old one of its session.
@@ -198,6 +206,30 @@ fn certificates_are_revoked_while_the_server_runs() {
     assert_eq!(handshake(&one), missing);
     dir.write("crl", list(&[]).der().as_ref());
     assert_eq!(handshake(&one), "served one");
+}
+
+#[test]
+fn a_client_does_not_connect_to_a_revoked_server() {
+    let dir = TestDir::new();
+    let authority = Authority::new("CA");
+    let mut first = params("server", HERE);
+    first.serial_number = Some(vec![7].into());
+    let server = issue_options(&dir, "server", &first, &authority, &authority);
+    let mut client = issue_options(&dir, "client", &params("client", &[]), &authority, &authority);
+    let list = |serial: u8| authority.revoke([vec![serial].into()], 2021).expect("a list");
+    client.crl = Some(dir.write("crl", list(8).der().as_ref()));
+    let acceptor = Acceptor::new(&server, &["h2"]).expect("a server");
+    let connector = Connector::new(&client, &["h2"]).expect("a client");
+    let handshake = || run(exchange(&acceptor, &connector, "localhost")).client_text();
+    assert_eq!(handshake(), "served");
+    // The first of these handshakes resumes the session.
+    dir.write("crl", list(7).der().as_ref());
+    let revoked = "transport: certificate serial 07 revoked";
+    assert_eq!([handshake(), handshake()], [revoked; 2]);
+    issue_options(&dir, "server", &params("server", HERE), &authority, &authority);
+    assert_eq!(handshake(), "served");
+    dir.write("crl", "nonsense");
+    assert!(handshake().contains("malformed crl"));
 }
 
 #[test]
