@@ -21,7 +21,7 @@ use platform::fs::{self, File, Metadata, OpenOptions, Stat as _};
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const GZIP_SUFFIX: &str = ".gz";
 /// The permissions of a file that has no predecessor, and of new directories.
-const FILE_MODE: u32 = 0o600;
+pub(super) const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o755;
 
 /// When a log file is rotated, and how long its backups are kept.

@@ -3,6 +3,7 @@
 use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use rustix::io::Errno;
 
 use super::Output;
 use super::queue::Line;
-use super::rotate::RotatedFile;
+use super::rotate::{FILE_MODE, RotatedFile};
 
 /// An open [`Output`].
 pub(super) enum Sink {
@@ -28,7 +29,8 @@ impl Sink {
             Output::Stderr => Ok(Self::stream(io::stderr())),
             Output::Stdout => Ok(Self::stream(io::stdout())),
             Output::File(path) => {
-                let file = OpenOptions::new().create(true).append(true).open(path);
+                // DIFF(etcd): etcd lets all users read the file, although it has key names.
+                let file = OpenOptions::new().create(true).append(true).mode(FILE_MODE).open(path);
                 file.map(Self::stream).map_err(|err| cannot_open(path, err))
             }
             Output::RotatedFile(path, rotation) => {

@@ -1,5 +1,6 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::process::Command;
 use std::sync::atomic::Ordering;
@@ -60,6 +61,20 @@ impl Drop for TempPath {
 
 fn line(level: &'static str, text: &str) -> Line {
     Line { text: format!("{text}\n").into(), level, caller: String::new() }
+}
+
+#[test]
+fn new_log_files_are_private() {
+    let [plain, rotated] = ["private", "private-rotated"].map(TempPath::new);
+    let mut sinks = [
+        Output::File(plain.0.clone()),
+        Output::RotatedFile(rotated.0.clone(), Rotation::default()),
+    ]
+    .map(|output| Sink::open(&output).expect("an output"));
+    for (sink, path) in sinks.iter_mut().zip([&plain, &rotated]) {
+        assert_eq!(sink.write(&[line("info", "a key").into()]), 1);
+        assert_eq!(fs::metadata(&path.0).expect("a file").mode() & 0o077, 0);
+    }
 }
 
 #[test]
