@@ -309,7 +309,12 @@ fn go(module: &Path, args: &[&str], output: &Path, package: &str) -> Result<(), 
     let mut go = Command::new("go");
     go.current_dir(module).args(args).arg("-o").arg(output).arg(package);
     process::run(&mut go, b"", Duration::from_secs(1800))?.success(&name)?;
-    eprintln!("conformance: built in {:.1} s", started_at.elapsed().as_secs_f64());
+    let seconds = started_at.elapsed().as_secs_f64();
+    // This may be another release than the module names, as with `GOTOOLCHAIN=local`.
+    let mut env = Command::new("go");
+    env.current_dir(module).args(["env", "GOVERSION"]);
+    let version = process::succeed(&mut env, Duration::from_secs(600))?;
+    eprintln!("conformance: built with {} in {seconds:.1} s", version.trim());
     Ok(())
 }
 
