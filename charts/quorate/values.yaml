@@ -19,7 +19,7 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Whether pods that all have empty volumes bootstrap a cluster (new), or wait (existing). With auto, that is new until an upgrade finds a ready pod.
+# Whether pods that all have empty volumes bootstrap a cluster (new), or wait (existing). With auto, that is new until the cluster has run.
 initialClusterState: auto
 
 # Additional server flags, without their dashes, such as {auto-compaction-retention: 1h}. Only prefix-quotas may be a list.
@@ -38,7 +38,7 @@ persistence:
   labels: {}
   annotations: {}
 
-# Client and peer certificates each come from existingSecret, or else from cert-manager.
+# Client and peer certificates each come from existingSecret or from cert-manager. The chart can also generate that of the peers.
 tls:
   # For cert-manager, such as {name: my-ca, kind: ClusterIssuer}. The issuer must fill in ca.crt.
   issuerRef: {}
@@ -50,7 +50,9 @@ tls:
     # The keys in the secret.
     keys: {cert: tls.crt, key: tls.key, ca: ca.crt}
   peer:
-    enabled: false
+    # By default, a new release has peer TLS, and an existing one keeps what it has. The chart generates the certificate, unless
+    # there is existingSecret, or this is true and there is issuerRef.
+    enabled:
     existingSecret: ""
     keys: {cert: tls.crt, key: tls.key, ca: ca.crt}
     # The common name in existingSecret. If it is set, peers are authenticated by CN instead of reverse DNS lookups of their addresses.
@@ -104,7 +106,8 @@ restore:
   bumpRevision: 0
   extraArgs: []
 
-# The job that validates the image, the secrets and the settings of an upgrade before any member gets them.
+# The job that validates the image, the secrets and the settings of an upgrade before any member gets them, and the one with which
+# an installation waits for the cluster.
 checkHook:
   enabled: true
 

@@ -67,7 +67,7 @@ spec:
         failureThreshold: 30
       # A rollout stops the next pod when this one is ready, so the cluster must be able to lose another member by then.
       readinessProbe:
-        httpGet: {path: "/readyz?include=redundancy", port: metrics}
+        httpGet: {path: "/readyz?include=redundancy{{ if include "quorate.hasAuth" . }}&include=authentication{{ end }}", port: metrics}
         periodSeconds: 5
         timeoutSeconds: {{ include "quorate.quorumSeconds" . }}
         failureThreshold: 3
@@ -90,7 +90,7 @@ spec:
 - --name=$(POD_NAME)
 - --data-dir=/var/lib/etcd/data
 - --listen-client-urls={{ $tls.client.enabled | ternary "https" "http" }}://0.0.0.0:2379
-- --listen-peer-urls={{ $tls.peer.enabled | ternary "https" "http" }}://0.0.0.0:2380
+- --listen-peer-urls={{ include "quorate.peerScheme" . }}://0.0.0.0:2380
 - --listen-metrics-urls=http://0.0.0.0:2381
 - --advertise-client-urls={{ include "quorate.clientUrl" (list . "$(POD_NAME)") }}
 - --initial-advertise-peer-urls={{ include "quorate.peerUrl" (list . "$(POD_NAME)") }}
@@ -105,7 +105,7 @@ spec:
 - --trusted-ca-file=/etc/etcd/client/ca.pem
 - --client-cert-auth
 {{- end }}
-{{- if $tls.peer.enabled }}
+{{- if include "quorate.peerTls" . }}
 - --peer-cert-file=/etc/etcd/peer/cert.pem
 - --peer-key-file=/etc/etcd/peer/key.pem
 - --peer-trusted-ca-file=/etc/etcd/peer/ca.pem
@@ -134,7 +134,7 @@ spec:
 - {name: data, mountPath: /var/lib/etcd}
 - {name: tmp, mountPath: /tmp}
 {{- include "quorate.clientTlsMount" . | nindent 0 }}
-{{- if .Values.tls.peer.enabled }}
+{{- if include "quorate.peerTls" . }}
 - {name: peer-tls, mountPath: /etc/etcd/peer, readOnly: true}
 {{- end }}
 {{- if include "quorate.hasJwt" . }}
@@ -147,7 +147,7 @@ spec:
 {{- if .Values.tls.client.enabled }}
 {{- include "quorate.tlsVolume" (list . "client" (list "cert" "key" "ca")) | nindent 0 }}
 {{- end }}
-{{- if .Values.tls.peer.enabled }}
+{{- if include "quorate.peerTls" . }}
 {{- include "quorate.tlsVolume" (list . "peer" (list "cert" "key" "ca")) | nindent 0 }}
 {{- end }}
 {{- if include "quorate.hasJwt" . }}

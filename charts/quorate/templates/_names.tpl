@@ -9,7 +9,7 @@
 {{ .Values.fullnameOverride | default (contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name)) }}
 {{- end }}
 
-{{/* Takes the root and a component: etcd for the members, or backup, check, restore, scale or users. */}}
+{{/* Takes the root and a component: etcd for the members, or backup, bootstrap, check, restore, scale or users. */}}
 {{- define "quorate.selector" -}}
 {{- $root := first . -}}
 app.kubernetes.io/name: {{ include "quorate.name" $root | quote }}
@@ -40,7 +40,7 @@ labels:
 {{- end }}
 
 {{- define "quorate.peerUrl" -}}
-{{ (first .).Values.tls.peer.enabled | ternary "https" "http" }}://{{ last . }}.{{ include "quorate.domain" (first .) }}:2380
+{{ include "quorate.peerScheme" (first .) }}://{{ last . }}.{{ include "quorate.domain" (first .) }}:2380
 {{- end }}
 
 {{- define "quorate.endpoints" -}}

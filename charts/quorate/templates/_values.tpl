@@ -15,6 +15,25 @@
 {{- if and (include "quorate.hasAuth" .) (eq (toString .Values.auth.token) "jwt") }}true{{ end }}
 {{- end }}
 
+{{/* Where the peer certificate comes from: secret, issuer or chart. Empty without peer TLS. The root keeps the result of the lookups. */}}
+{{- define "quorate.peerTls" -}}
+{{- if not (hasKey . "peerTls") -}}
+{{- $peer := .Values.tls.peer -}}
+{{- $source := "" -}}
+{{- if eq (toString $peer.enabled) "false" -}}
+{{- else if $peer.existingSecret }}{{ $source = "secret" -}}
+{{- else if and $peer.enabled .Values.tls.issuerRef }}{{ $source = "issuer" -}}
+{{- else if or $peer.enabled (include "quorate.defaultsToPeerTls" .) }}{{ $source = "chart" -}}
+{{- end -}}
+{{- $_ := set . "peerTls" $source -}}
+{{- end -}}
+{{- .peerTls -}}
+{{- end }}
+
+{{- define "quorate.peerScheme" -}}
+{{ include "quorate.peerTls" . | empty | ternary "http" "https" }}
+{{- end }}
+
 {{- define "quorate.image" -}}
 {{- $image := .Values.image -}}
 {{- $repository := required "Set image.repository to the image in a registry of yours; docs/getting-started/install.md says how to get it. An upgrade needs --reuse-values, or all earlier values." $image.repository -}}

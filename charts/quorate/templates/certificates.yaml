@@ -1,7 +1,8 @@
 {{- $name := include "quorate.fullname" . }}
+{{- $client := .Values.tls.client }}
+{{- $isIssued := dict "client" (and $client.enabled (not $client.existingSecret)) "peer" (eq (include "quorate.peerTls" .) "issuer") }}
 {{- range $side := list "client" "peer" }}
-{{- $tls := get $.Values.tls $side }}
-{{- if and $tls.enabled (not $tls.existingSecret) }}
+{{- if get $isIssued $side }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate

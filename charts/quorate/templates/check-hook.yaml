@@ -3,10 +3,8 @@
 {{- $runs := and (ne (toString (.Values.checkHook).enabled) "false") (include "quorate.changesPods" .) }}
 {{- /* The job would wait for a secret that only this upgrade brings. */}}
 {{- $own := list }}
-{{- range $side := list "client" "peer" }}
-{{- $tls := get $.Values.tls $side }}
-{{- if and $tls.enabled (not $tls.existingSecret) }}{{ $own = append $own (printf "%s-%s-tls" $name $side) }}{{ end }}
-{{- end }}
+{{- if and .Values.tls.client.enabled (not .Values.tls.client.existingSecret) }}{{ $own = append $own (printf "%s-client-tls" $name) }}{{ end }}
+{{- if has (include "quorate.peerTls" .) (list "issuer" "chart") }}{{ $own = append $own (printf "%s-peer-tls" $name) }}{{ end }}
 {{- if and (include "quorate.hasJwt" .) (not .Values.auth.jwtSecret) }}{{ $own = append $own (printf "%s-jwt-token" $name) }}{{ end }}
 {{- range $own }}
 {{- $runs = and $runs (lookup "v1" "Secret" $.Release.Namespace .) }}

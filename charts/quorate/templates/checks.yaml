@@ -41,12 +41,15 @@
 {{- fail (printf "The name %s is longer than 52 characters. Set fullnameOverride." (include "quorate.fullname" .)) }}
 {{- end }}
 
-{{- range $side := list "client" "peer" }}
-{{- $tls := get $.Values.tls $side }}
-{{- if and $tls.enabled (not $tls.existingSecret) (not $.Values.tls.issuerRef.name) }}
-{{- fail (printf "tls.%s.enabled needs tls.%s.existingSecret or tls.issuerRef.name." $side $side) }}
+{{- $client := .Values.tls.client }}
+{{- if and $client.enabled (not $client.existingSecret) (not .Values.tls.issuerRef.name) }}
+{{- fail "tls.client.enabled needs tls.client.existingSecret or tls.issuerRef.name." }}
 {{- end }}
-{{- if and $tls.existingSecret (not $tls.enabled) }}
+{{- if and .Values.tls.issuerRef (not .Values.tls.issuerRef.name) }}
+{{- fail "tls.issuerRef needs a name." }}
+{{- end }}
+{{- range $side, $isEnabled := dict "client" $client.enabled "peer" (include "quorate.peerTls" .) }}
+{{- if and (get $.Values.tls $side).existingSecret (not $isEnabled) }}
 {{- fail (printf "tls.%s.existingSecret needs tls.%s.enabled." $side $side) }}
 {{- end }}
 {{- end }}

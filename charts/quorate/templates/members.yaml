@@ -9,6 +9,8 @@ metadata:
   {{- include "quorate.metadata" (list . "etcd" "-members") | nindent 2 }}
 data:
   initial-cluster: {{ include "quorate.initialCluster" . | quote }}
+  # For the job that restores, which is rendered without a view of the release.
+  first-peer-url: {{ include "quorate.peerUrl" (list . (printf "%s-0" (include "quorate.fullname" .))) | quote }}
   ETCD_INITIAL_CLUSTER_STATE: {{ $state }}
   # The next upgrade reads this key, in "quorate.hasRun".
   initial-cluster-state: {{ $state }}

@@ -4,7 +4,6 @@
 {{- $name := include "quorate.fullname" . }}
 {{- $backup := .Values.backup }}
 {{- $pod := printf "%s-0" $name }}
-{{- $url := include "quorate.peerUrl" (list . $pod) }}
 
 {{- /* `helm template` sees no objects. */}}
 {{- if or (not .Release.IsUpgrade) (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
@@ -92,16 +91,20 @@ spec:
             - --set-aside
             - --data-dir=/var/lib/etcd/data
             - --name={{ $pod }}
-            - --initial-cluster={{ $pod }}={{ $url }}
+            - --initial-cluster={{ $pod }}=$(PEER_URL)
             {{- /* With the ids of an earlier restore, members on old volumes would overwrite this one. */}}
             - --initial-cluster-token={{ randAlphaNum 20 }}
-            - --initial-advertise-peer-urls={{ $url }}
+            - --initial-advertise-peer-urls=$(PEER_URL)
             {{- if $restore.identitySecret }}
             - --identity=/etc/etcd/identity/key.txt
             {{- end }}
             {{- range $restore.extraArgs }}
             - {{ quote . }}
             {{- end }}
+          env:
+            - name: PEER_URL
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-members, key: first-peer-url}
           {{- if and $isS3 $backup.envSecret }}
           envFrom:
             - secretRef: {name: {{ quote $backup.envSecret }}}

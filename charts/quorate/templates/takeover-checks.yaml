@@ -46,10 +46,15 @@
 {{- if ne $members (include "quorate.replicas" . | int) }}
 {{- $needs = append $needs (printf "replicas: %v" $members) }}
 {{- end }}
+{{- $hasTls := dict "client" $values.tls.client.enabled "peer" (include "quorate.peerTls" . | empty | not) }}
 {{- range $side, $variable := dict "client" "ETCD_CERT_FILE" "peer" "ETCD_PEER_CERT_FILE" }}
-{{- if ne (contains $variable $settings) (get $values.tls $side).enabled }}
+{{- if ne (contains $variable $settings) (get $hasTls $side) }}
 {{- $needs = append $needs (printf "tls.%s.enabled: %v" $side (contains $variable $settings)) }}
 {{- end }}
+{{- end }}
+{{- /* The old members would not trust a generated certificate. */}}
+{{- if and (contains "ETCD_PEER_CERT_FILE" $settings) (eq (include "quorate.peerTls" .) "chart") }}
+{{- $needs = append $needs "tls.peer.existingSecret: the secret of the peers" }}
 {{- end }}
 {{- /* An authority alone makes etcd demand certificates. */}}
 {{- if and (regexMatch "ETCD_(TRUSTED_CA_FILE|CLIENT_CERT_AUTH)" $settings) (not $values.tls.client.requireCertificate) }}

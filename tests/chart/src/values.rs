@@ -27,7 +27,7 @@ const INVALID_VALUES: [(&str, &str); 26] = [
     ("image.repository=", "Set image.repository"),
     ("image.repository=bitnamilegacy/etcd", "of Bitnami's etcd"),
     ("image.tag=3.6.4-debian-12-r3", "of Bitnami's etcd"),
-    ("tls.peer.enabled=true", "needs tls.peer.existingSecret or tls.issuerRef.name"),
+    ("tls.client.enabled=true", "needs tls.client.existingSecret or tls.issuerRef.name"),
     ("tls.client.existingSecret=a", "needs tls.client.enabled"),
     ("auth.users.a.roles={b}", "need auth.enabled"),
     ("auth.existingSecret=a", "need auth.enabled"),
@@ -59,7 +59,14 @@ const INVALID_RESTORE_VALUES: [(&str, &str); 7] = [
 ];
 
 /// Values, and a line that they lead to.
-const EXPECTED_RENDERINGS: [(&str, &str); 14] = [
+const EXPECTED_RENDERINGS: [(&str, &str); 21] = [
+    ("replicas=3", "--listen-peer-urls=https://"),
+    ("replicas=3", "tls.key: LS0t"),
+    ("initialClusterState=existing", "--listen-peer-urls=http://"),
+    ("initialClusterState=existing,tls.peer.enabled=true", "tls.key: LS0t"),
+    ("tls.peer.enabled=true,tls.issuerRef.name=a", "kind: Certificate"),
+    ("auth.enabled=true", "include=authentication"),
+    ("auth.enabled=true", "name: release-name-quorate-auth-"),
     ("replicaCount=5", "replicas: 5"),
     ("replicaCount=5,replicas=1", "replicas: 1"),
     ("auth.rbac.create=true,auth.rbac.rootPassword=a", r#""etcd-root-password": "YQ==""#),
@@ -111,8 +118,9 @@ pub(crate) fn check() -> Result {
     for (values, line) in EXPECTED_RENDERINGS {
         expect_text(&helm(&["template", "--set", values])?, line)?;
     }
+    expect_text(&helm(&["template", "--is-upgrade"])?, "--listen-peer-urls=http://")?;
     let open = helm(&["template", &bitnami, "--set=auth.enabled=false"])?;
-    ensure(!open.contains("kind: Secret"), "auth.rbac.create counts beside auth.enabled")?;
+    ensure(!open.contains("etcd-root-password"), "auth.rbac.create counts beside auth.enabled")?;
     for (invalid_values, flag) in
         [(&INVALID_VALUES[..], "--is-upgrade=false"), (&INVALID_RESTORE_VALUES, "--is-upgrade")]
     {

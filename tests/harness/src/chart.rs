@@ -22,6 +22,8 @@ pub fn default_flags() -> Result<Vec<String>, String> {
     helm.args([
         "template",
         "--set=image.repository=etcd",
+        // The tests have certificates of their own.
+        "--set=tls.peer.enabled=false",
         "--show-only=templates/statefulset.yaml",
     ])
     .arg(crate::root().join("charts/quorate"));

@@ -66,3 +66,14 @@ fn a_standby_waits_for_a_voter_that_is_down() {
     cluster.run(0, 3);
     wait_until_ready(&cluster, 3);
 }
+
+#[test]
+fn the_probe_can_also_wait_for_authentication() {
+    let scratch = Scratch::new("redundancy-users");
+    let server = Launch::new(&scratch.data()).flags(&["--bcrypt-cost=4"]).start();
+    let probe = format!("{PROBE}&include=authentication");
+    assert!(server.page_with(&probe, 503).contains("[-]authentication failed"));
+    crate::auth::add_users(&server.client());
+    crate::auth::enable(&server.client());
+    eventually("readiness", || http(&server.address, &format!("GET {probe}")).0 == 200);
+}

@@ -1,11 +1,11 @@
-//! The chart makes valid objects of the values that no other scenario runs, and starts as a
-//! subchart.
+//! The chart makes valid objects of the values that no other scenario runs, starts as a subchart,
+//! and is safe after its installation.
 
 use std::fs;
 
 use harness::page::Page;
 
-use super::define_resources;
+use super::{NAME, define_resources, pod, upgrade};
 use crate::clients::ClientConfig;
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result, ensure, expect_text, values};
@@ -45,7 +45,8 @@ pub(super) fn run(ns: &Namespace, page: &mut Page, _: &Options) -> Result {
         !job.contains("flush-interval"),
         "the job has a flag that only the backup process takes",
     )?;
-    start_as_subchart(ns, page)
+    start_as_subchart(ns, page)?;
+    install_safely(ns)
 }
 
 fn start_as_subchart(ns: &Namespace, page: &Page) -> Result {
@@ -60,8 +61,29 @@ fn start_as_subchart(ns: &Namespace, page: &Page) -> Result {
         &ns.expect_failure(&format!("{install} --set=etcd.other=1"))?,
         "add it to parentKeys",
     )?;
-    ns.shell(&install)?;
+    ns.shell(&format!("{install} --timeout=10m"))?;
     ns.wait_for_rollout()?;
     ns.shell("kubectl exec demo-etcd-0 -- etcdctl put /app/a b")?;
     ClientConfig::plaintext("demo-etcd", ns).expect_cluster(1)
+}
+
+/// One installation gives peer TLS, authentication and the record of the bootstrap, even if Helm
+/// waits for ready pods before its hooks. An upgrade keeps the certificate.
+fn install_safely(ns: &Namespace) -> Result {
+    ns.step("a release with users");
+    ns.shell("helm uninstall demo --timeout=10m")?;
+    ns.expect_failure("kubectl get configmap demo-etcd-founded")?;
+    ns.shell(&upgrade("--set=replicas=1,auth.enabled=true --wait --timeout=10m"))?;
+    let anonymous = ns.expect_failure(&format!("kubectl exec {} -- etcdctl get a", pod(0)))?;
+    expect_text(&anonymous, "user name is empty")?;
+    expect_text(&ns.get(&format!("pod {}", pod(0)))?.to_string(), "--peer-client-cert-auth")?;
+    let founded = ns.get(&format!("configmap {NAME}-founded"))?;
+    ensure(founded["data"]["initial-cluster-state"] == "existing", "no bootstrap is recorded")?;
+
+    let state = || -> Result<_> {
+        Ok((ns.secret(&format!("{NAME}-peer-tls"), "tls.key")?, ns.containers()?.remove(&pod(0))))
+    };
+    let before = state()?;
+    ns.shell(&upgrade("--wait --timeout=10m"))?;
+    ensure(state()? == before, "the upgrade has replaced the certificate or the pod")
 }

@@ -137,7 +137,7 @@ fn lose_all_and_restore(
     ns.expect_failure(&format!("{get} /app/a --at=latest"))?;
     let pods = [0, 1, 2].map(pod);
     ns.lose_volumes(&pods)?;
-    // Once an upgrade has seen the cluster run, empty pods do not bootstrap another one.
+    // Once the cluster has run, empty pods do not bootstrap another one.
     pods.iter().try_for_each(|pod| ns.wait_for_log(pod, "self-heal: waiting"))?;
     ns.shell("kubectl create secret generic identity --from-file=key.txt")?;
     let values = "restore.at=latest,restore.identitySecret=identity";

@@ -25,6 +25,8 @@ pub(super) enum Check {
     NonLearner,
     /// DIFF(etcd): etcd has no such check. It runs only with `?include=redundancy`.
     Redundancy,
+    /// DIFF(etcd): etcd has no such check. It runs only with `?include=authentication`.
+    Authentication,
 }
 
 /// The checks that belong to a path.
@@ -56,6 +58,7 @@ impl Check {
             Self::LinearizableRead => "linearizable_read",
             Self::NonLearner => "non_learner",
             Self::Redundancy => "redundancy",
+            Self::Authentication => "authentication",
         }
     }
 
@@ -81,6 +84,10 @@ impl Check {
                 if is_learner { Err("not supported for learner".to_owned()) } else { Ok(()) }
             }
             Self::Redundancy => await_redundancy(shared).await,
+            Self::Authentication => {
+                let is_enabled = shared.state.auth.read().is_enabled();
+                if is_enabled { Ok(()) } else { Err("authentication is not enabled".to_owned()) }
+            }
         }
     }
 }
@@ -112,10 +119,13 @@ pub(super) async fn handle(shared: &Shared, group: CheckGroup, query: &str) -> H
     let excluded: Vec<String> = query_values(query, "exclude").collect();
     let mut report = String::new();
     let mut is_ok = true;
-    let includes_redundancy = group == CheckGroup::READY
-        && query_values(query, "include").any(|name| name == Check::Redundancy.name());
-    let opt_in_check = if includes_redundancy { Some(Check::Redundancy) } else { None };
-    for check in group.checks.iter().copied().chain(opt_in_check) {
+    let is_included = |check: &Check| {
+        group == CheckGroup::READY
+            && query_values(query, "include").any(|name| name == check.name())
+    };
+    let mut checks = group.checks.to_vec();
+    checks.extend([Check::Redundancy, Check::Authentication].into_iter().filter(is_included));
+    for check in checks {
         let name = check.name();
         if excluded.iter().any(|excluded| excluded == name) {
             let _ = writeln!(report, "[+]{name} excluded: ok");
