@@ -3,6 +3,10 @@
 //! The routers match on these enums, so they cannot serve an endpoint that is not listed here.
 //! `cargo xtask conformance routes` requires a row in `conformance/routes.txt` for each path.
 
+mod sender;
+
+pub use sender::{PageRejection, Sender};
+
 /// Defines an enum of endpoints together with the list of all its variants.
 macro_rules! endpoints {
     ($(#[$doc:meta])* $name:ident { $($endpoint:ident = $path:literal,)* }) => {

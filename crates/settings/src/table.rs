@@ -406,7 +406,8 @@ declare! {
             => derived(client_tls.cipher_suites, peer_security.cipher_suites);
 
         /// Comma-separated whitelist of origins for CORS, or cross-origin resource sharing.
-        CORS: List = flag("cors", "*") => config(cors);
+        /// Without it, web pages of other sites are rejected.
+        CORS: List = flag("cors", "") => config(cors);
 
         /// Acceptable hostnames from HTTP client requests, if server is not secure.
         HOST_WHITELIST: List = flag("host-whitelist", "*") => config(host_whitelist);

@@ -23,7 +23,7 @@ use tracing::debug;
 use crate::event::Caller;
 use crate::io::{Connection, WriteTimeoutIo};
 use crate::response::{
-    HttpResponse, TEXT, content, error, redirect, with_cluster_id, wrong_method,
+    HttpResponse, TEXT, content, error, redirect, reject_page, with_cluster_id, wrong_method,
 };
 use crate::shared::Shared;
 use crate::stream_writer::StreamRequest;
@@ -158,6 +158,9 @@ async fn handle_request(
     accepted_stream: &Mutex<Option<StreamRequest>>,
 ) -> HttpResponse {
     let (head, mut body) = request.into_parts();
+    if let Some(rejection) = reject_page(&head) {
+        return rejection;
+    }
     let method = &head.method;
     let path = head.uri.path();
     if let Some(location) = api::path::redirect(path, head.uri.query()) {
@@ -205,8 +208,7 @@ async fn handle_request(
         PeerEndpoint::HashKv => endpoints::hash_kv(shared, method, &head.headers, &mut body).await,
         PeerEndpoint::History => endpoints::history(shared, method).await,
         PeerEndpoint::Records | PeerEndpoint::Database => {
-            repair_source::serve(shared.owner.donor(), endpoint, method, &head.headers, &mut body)
-                .await
+            repair_source::serve(shared.owner.donor(), endpoint, &head, caller, &mut body).await
         }
         PeerEndpoint::DefragSlot => endpoints::defrag_slot(shared, method),
         PeerEndpoint::DowngradeEnabled => endpoints::downgrade_enabled(shared, method).await,

@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use crate::accept::open_socket;
+use crate::event::Caller;
 use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, RAFT_TO, SERVER_FROM, SERVER_VERSION};
 use crate::io::WriteTimeoutIo;
 use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, hex, repair_source, response};
@@ -57,7 +58,7 @@ pub async fn decline_or_donate(
     donor: Option<Arc<dyn Donor>>,
 ) -> Declined {
     let declined = OnceLock::new();
-    let handler = |request: http::Request<Incoming>| {
+    let handler = |request: http::Request<Incoming>, caller: Caller| {
         let id = |name| headers::parse_id(headers::text(request.headers(), &name));
         declined.get_or_init(|| Declined {
             peer_urls: headers::peer_urls(request.headers()),
@@ -70,25 +71,21 @@ pub async fn decline_or_donate(
         let donor =
             if head.uri.path() == PeerEndpoint::Records.path() { donor.clone() } else { None };
         async move {
-            Ok::<_, Infallible>(match donor {
-                None => response::error(StatusCode::SERVICE_UNAVAILABLE, text),
-                donor => {
-                    repair_source::serve(
-                        donor,
-                        PeerEndpoint::Records,
-                        &head.method,
-                        &head.headers,
-                        &mut body,
-                    )
-                    .await
+            Ok::<_, Infallible>(match (response::reject_page(&head), donor) {
+                (Some(rejection), _) => rejection,
+                (None, None) => response::error(StatusCode::SERVICE_UNAVAILABLE, text),
+                (None, donor) => {
+                    repair_source::serve(donor, PeerEndpoint::Records, &head, &caller, &mut body)
+                        .await
                 }
             })
         }
     };
     let serve = async {
-        let (connection, _) = open_socket(tls, socket, tls.is_some()).await?;
+        let (connection, caller) = open_socket(tls, socket, tls.is_some()).await?;
         let io = TokioIo::new(WriteTimeoutIo::new(connection, DEFAULT_IO_TIMEOUT));
-        http1::Builder::new().keep_alive(false).serve_connection(io, service_fn(handler)).await.ok()
+        let service = service_fn(|request| handler(request, caller.clone()));
+        http1::Builder::new().keep_alive(false).serve_connection(io, service).await.ok()
     };
     // If this fails, the other side retries.
     let _ = tokio::time::timeout(DEFAULT_IO_TIMEOUT, serve).await;

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use api::http::PeerEndpoint;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -17,6 +18,7 @@ use tokio::task::spawn_blocking;
 use crate::body::OutBody;
 use crate::client::ClientConnection;
 use crate::codec::MESSAGE_BYTES_MAX;
+use crate::event::Caller;
 use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
 use crate::incoming::{InBody, ReadTimeouts, read_body};
 use crate::io::with_timeout;
@@ -27,6 +29,8 @@ use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
 const OCTET_STREAM: &str = "application/octet-stream";
 const REVISION_HEADER: HeaderName = HeaderName::from_static("x-quorate-revision");
 const SIZE_HEADER: HeaderName = HeaderName::from_static("x-quorate-bytes");
+const NEEDS_CERTIFICATE: &str =
+    "while authentication is on, repairs need a peer certificate; set --peer-client-cert-auth";
 /// A request contains two database keys.
 const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// How long a database download may stall. The sender verifies the database pages as it sends them.
@@ -37,6 +41,9 @@ const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub trait Donor: Send + Sync + 'static {
     /// The ID of its cluster.
     fn cluster_id(&self) -> u64;
+
+    /// Whether authentication is on, so that only callers with a verified certificate get the data.
+    fn has_authentication(&self) -> bool;
 
     /// Serves a [`Call::records`] request.
     fn records(&self, request: &[u8]) -> Bytes;
@@ -87,7 +94,8 @@ impl Download {
     /// Requests a member's database.
     ///
     /// # Errors
-    /// If the member does not offer a database within `timeout`.
+    /// If the member does not offer a database within `timeout`. The kind is
+    /// [`io::ErrorKind::PermissionDenied`] if it wants a certificate.
     pub async fn begin(
         url: PeerUrl,
         tls: Option<&crate::Tls>,
@@ -98,6 +106,9 @@ impl Download {
         let request =
             Call::to_repair_source(url, PeerEndpoint::Database, cluster_id, timeout).request()?;
         let (head, body) = with_timeout(timeout, connection.send(request)).await?.into_parts();
+        if head.status == StatusCode::FORBIDDEN {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, NEEDS_CERTIFICATE));
+        }
         let revision = headers::text(&head.headers, &REVISION_HEADER).parse().ok();
         let bytes = headers::text(&head.headers, &SIZE_HEADER).parse().ok();
         match (revision, bytes) {
@@ -139,16 +150,22 @@ fn timeouts(idle: Duration) -> ReadTimeouts {
 pub(crate) async fn serve(
     source: Option<Arc<dyn Donor>>,
     endpoint: PeerEndpoint,
-    method: &Method,
-    headers: &HeaderMap,
+    head: &Parts,
+    caller: &Caller,
     body: &mut Incoming,
 ) -> HttpResponse {
     let Some(source) = source else { return error(StatusCode::NOT_FOUND, "404 page not found") };
-    if method != Method::POST {
+    if head.method != Method::POST {
         return wrong_method(Some("POST"));
     }
-    if headers::text(headers, &CLUSTER_ID) != hex(source.cluster_id()) {
+    if headers::text(&head.headers, &CLUSTER_ID) != hex(source.cluster_id()) {
         return error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH);
+    }
+    if caller.common_name().is_none() {
+        let source = Arc::clone(&source);
+        if spawn_blocking(move || source.has_authentication()).await.unwrap_or(true) {
+            return error(StatusCode::FORBIDDEN, NEEDS_CERTIFICATE);
+        }
     }
     let result = match endpoint {
         PeerEndpoint::Records => serve_key_values(source, body).await,

@@ -78,3 +78,10 @@ pub(crate) fn no_content() -> HttpResponse {
     *response.status_mut() = StatusCode::NO_CONTENT;
     response
 }
+
+/// Rejects the request of a web page. No host name is known to be this member's.
+pub(crate) fn reject_page(head: &http::request::Parts) -> Option<HttpResponse> {
+    let header = |name: &str| head.headers.get(name).map(HeaderValue::as_bytes);
+    let rejection = api::http::Sender::of(head.method.as_str(), None, header).check(|_| false);
+    rejection.err().map(|reason| error(StatusCode::FORBIDDEN, &reason.to_string()))
+}

@@ -21,7 +21,8 @@ var guards = map[string]guard{
 	"auto-defrag-flag": peerPageOf(autoDefragFlag),
 	"self-heal-flag":   peerPageOf(dryRunFlag, selfHealFlag),
 	"repair-flag": func(v *visit, q request, got reach) bool {
-		return v.caller.isMember && peerPageOf(selfHealFlag)(v, q, got)
+		mayRead := len(v.tokens) == 0 || v.caller.cert != ""
+		return v.caller.isMember && mayRead && peerPageOf(selfHealFlag)(v, q, got)
 	},
 	"as-post": func(v *visit, q request, got reach) bool {
 		q.method = http.MethodPost

@@ -6,7 +6,8 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::header::CONTENT_TYPE;
+use api::http::Sender;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -81,12 +82,15 @@ async fn respond(socket: TcpStream, status: Arc<Status>) {
 }
 
 fn handle_request<B>(request: &Request<B>, status: &Status) -> Response<String> {
-    let (code, content_type, body) = match request.uri().path() {
+    let header = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
+    let rejection = Sender::of(request.method().as_str(), None, header).check(|_| false).err();
+    let (code, content_type, body) = match (rejection, request.uri().path()) {
+        (Some(reason), _) => (StatusCode::FORBIDDEN, "text/plain", format!("{reason}\n")),
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => {
             (StatusCode::METHOD_NOT_ALLOWED, "text/plain", "Use GET.\n".to_owned())
         }
-        "/metrics" => (StatusCode::OK, prometheus::TEXT_FORMAT, status.render()),
-        "/health" => {
+        (_, "/metrics") => (StatusCode::OK, prometheus::TEXT_FORMAT, status.render()),
+        (_, "/health") => {
             let unhealthy_reason = status.unhealthy_reason();
             let health = unhealthy_reason.is_none().to_string();
             let code = match unhealthy_reason {

@@ -61,7 +61,7 @@ fn without_the_endpoints_a_member_responds_as_etcd_and_still_reloads() {
     server.send(Signal::HUP);
     server.wait_for("a setting in the configuration file has changed, and needs a restart");
     assert_eq!(server.client().status().db_size_quota, 6_000_000);
-    assert_eq!(["", "Origin: null\r\n"].map(|header| status(&server.address, header)), [404; 2]);
+    assert_eq!(["", "Origin: null\r\n"].map(|header| status(&server.address, header)), [404, 403]);
     assert_eq!(http(&server.address, "PUT /debug/busy"), http(&server.address, "PUT /other"));
 }
 

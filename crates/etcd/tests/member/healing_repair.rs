@@ -3,8 +3,9 @@
 use std::fs;
 
 use testkit::etcd::{Cluster, Server};
-use testkit::eventually;
+use testkit::{eventually, http_with};
 
+use crate::auth::{add_users, enable, login};
 use crate::checksums::{fill, flip_value, flush, unavailable, value};
 use crate::corruption::{alter, log_altered_values};
 use crate::healing_operator_errors::{alarm, start_all};
@@ -97,6 +98,38 @@ fn members_that_cannot_start_repair_each_other_without_a_quorum() {
     cluster.run(2, 3);
     assert_intact(&cluster, ids);
     assert_eq!([0, 1].map(|number| repairs(cluster.server(number), "page")), [1.0; 2]);
+}
+
+#[test]
+fn with_authentication_and_no_peer_certificates_a_member_is_replaced_instead() {
+    let (mut cluster, ids) = filled("mend-users", &["--bcrypt-cost=4"]);
+    let client = cluster.server(0).client();
+    let cluster_id = client.status().header.unwrap_or_default().cluster_id;
+    let peer_address = cluster.peer_url(0).replace("http://", "");
+    let statuses = |headers: &str| {
+        let headers = format!("X-Etcd-Cluster-ID: {cluster_id:x}\r\n{headers}");
+        ["POST /members/rows", "GET /members"]
+            .map(|request| http_with(&peer_address, request, &headers, "").0)
+    };
+    assert_eq!(statuses(""), [200, 200]);
+    assert_eq!(statuses("Origin: http://site.example\r\n"), [403, 403]);
+    add_users(&client);
+    enable(&client);
+    assert_eq!(statuses(""), [403, 200]);
+
+    let token = login(cluster.server(2), "root");
+    flush(&cluster.server(2).client().with(&token));
+    cluster.take(2).kill();
+    let database = fs::File::options().write(true).open(cluster.data(2).join("member/snap/db"));
+    database.and_then(|file| file.set_len(10_000)).expect("truncated");
+    cluster.run(2, 3);
+    let client = cluster.server(2).client().with(&token);
+    let header = eventually("a successor", || {
+        let status: api::etcdserverpb::StatusResponse =
+            client.call("Maintenance/Status", &()).ok()?;
+        status.header
+    });
+    assert_ne!(header.member_id, ids[2]);
 }
 
 #[test]

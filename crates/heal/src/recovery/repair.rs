@@ -28,6 +28,8 @@ pub(super) struct Repair {
     reader: Option<backend::Reader>,
     /// Set if the member has stopped because of corrupted pages.
     page_repairer: Option<PageRepairer>,
+    /// Whether a member has refused to give its database.
+    is_copy_refused: bool,
     failed_copies: u32,
     next_copy_at: Duration,
 }
@@ -112,6 +114,7 @@ impl<D: Disk> StartupRecovery<D> {
         let wal_state = self.intact_wal()?;
         let may_copy = self.journal.stage == Stage::Corrupted
             && self.journal.meta.copies < COPIES_MAX
+            && !self.repair.is_copy_refused
             && wal_state.ids.node_id == listed_member.id
             && wal_state.ids.cluster_id == current_peer.cluster.id();
         let urls = current_peer.cluster.voters().flat_map(|voter| &voter.peer_urls);
@@ -129,6 +132,12 @@ impl<D: Disk> StartupRecovery<D> {
             Some((url, _)) if is_due => Step::Copy(String::clone(url)),
             _ => Step::Wait(Blocker::NoCopy),
         })
+    }
+
+    /// Notes that the source of a [`Step::Copy`] gives this member no database, so that the member
+    /// is replaced instead.
+    pub fn note_refused_copy(&mut self) {
+        self.repair.is_copy_refused = true;
     }
 
     /// Takes the file of [`HealFiles::receive_copy`](crate::HealFiles::receive_copy), whether it is

@@ -173,7 +173,9 @@ impl Shared {
             return Response::new(Body::default());
         }
         if port == Port::Metrics {
-            return if is_asterisk_form {
+            return if let Some(rejection) = access::reject_page(self, &request) {
+                rejection
+            } else if is_asterisk_form {
                 bad_asterisk_request(request.version())
             } else {
                 self.dispatch(request, target).await
@@ -186,10 +188,10 @@ impl Shared {
         } else {
             access::reject_unlisted_host(&self.limits, request.uri(), request.headers())
         };
-        if let Some(rejection) = rejection {
+        if let Some(rejection) = rejection.or_else(|| access::reject_page(self, &request)) {
             return rejection;
         }
-        let headers = request.headers().clone();
+        let allowed_origin = access::allowed_origin(&self.limits, &request);
         let mut response = if request.method() == Method::OPTIONS {
             Response::new(Body::default())
         } else if is_asterisk_form {
@@ -197,8 +199,10 @@ impl Shared {
         } else {
             self.dispatch(request, target).await
         };
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            access::allow_origin(&self.limits, &headers, &mut response);
+        if let Some(origin) = allowed_origin
+            && response.status() != StatusCode::SWITCHING_PROTOCOLS
+        {
+            access::allow_origin(origin, &mut response);
         }
         response
     }

@@ -5,7 +5,7 @@ use api::etcdserverpb as pb;
 use testkit::kv;
 
 use crate::client::{Client, PUT, metrics};
-use crate::member::{Member, read_until_closed};
+use crate::member::{Member, limits, read_until_closed};
 
 /// Sends an HTTP request, and returns status line, headers and body.
 pub(crate) fn get_endpoint(member: &Member, method: &str, path: &str) -> (String, String, String) {
@@ -70,6 +70,49 @@ pub(crate) fn response_to(member: &Member, request: &str) -> String {
     let mut body = vec![0; length.map_or(0, |text| text.parse().expect("a number"))];
     socket.read_exact(&mut body).expect("a body");
     head + std::str::from_utf8(&body).expect("UTF-8")
+}
+
+#[test]
+fn web_pages_are_served_only_as_cors_allows() {
+    let websocket = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                     Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+    let requests = [
+        ("POST /v3/kv/deleterange", ""),
+        ("POST /v3beta/kv/range", ""),
+        ("OPTIONS /v3/kv/put", ""),
+        ("GET /v3/watch", websocket),
+        ("GET /metrics", ""),
+        ("GET /debug/vars", ""),
+        ("GET /version", ""),
+    ];
+    let page = |host: &str, origin: &str| {
+        format!("Host: {host}\r\nOrigin: http://{origin}\r\nUser-Agent: Mozilla/5.0\r\n")
+    };
+    let senders = [
+        "Host: any.example\r\n".to_owned(),
+        page("localhost:1", "listed.example:1"),
+        page("localhost:1", "other.example:1"),
+        page("rebound.example:1", "rebound.example:1"),
+    ];
+    for (cors, expected) in [
+        (None, [false, true, true, true]),
+        (Some("http://listed.example:1"), [false, false, false, true]),
+        (Some("*"), [false; 4]),
+    ] {
+        let mut limits = limits();
+        limits.cors.extend(cors.map(str::to_owned));
+        let member = Member::with_limits(limits);
+        for (line, headers) in requests {
+            let is_rejected = senders.each_ref().map(|sender| {
+                response_to(&member, &format!("{line} HTTP/1.1\r\n{sender}{headers}\r\n"))
+                    .starts_with("HTTP/1.1 403")
+            });
+            assert_eq!(is_rejected, expected, "{line} with {cors:?}");
+        }
+    }
+    let typed = "GET /version HTTP/1.1\r\nHost: localhost\r\nSec-Fetch-Site: none\r\n\r\n";
+    let response = response_to(&Member::start(), typed);
+    assert!(response.contains("etcdserver") && !response.contains("Access-Control-"), "{response}");
 }
 
 /// The responses are those of etcd.

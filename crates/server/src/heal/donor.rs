@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::{AUTH_ENABLED_KEY, Bucket};
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use transport::{Donor, SnapshotDb};
@@ -23,6 +24,12 @@ pub(crate) struct DataSnapshot {
 impl Donor for DataSnapshot {
     fn cluster_id(&self) -> u64 {
         self.cluster_id
+    }
+
+    fn has_authentication(&self) -> bool {
+        // The record may be on a corrupted page.
+        let record = self.reader.get(Bucket::Auth, AUTH_ENABLED_KEY);
+        !record.is_ok_and(|record| record.as_deref() != Some(&[1]))
     }
 
     fn records(&self, request: &[u8]) -> Bytes {
@@ -58,6 +65,10 @@ impl RunningMember {
 impl Donor for RunningMember {
     fn cluster_id(&self) -> u64 {
         self.0.state.cluster_id
+    }
+
+    fn has_authentication(&self) -> bool {
+        self.0.state.auth.read().is_enabled()
     }
 
     fn records(&self, request: &[u8]) -> Bytes {

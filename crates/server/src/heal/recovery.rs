@@ -328,7 +328,12 @@ impl RecoveryLoop<'_> {
     fn copy_database(&mut self, url: &str) -> io::Result<Step> {
         self.report.working("self-heal: copying the database of another member");
         let fetch = async {
-            let download = self.querier.download_database(url, self.recovery.cluster_id()).await?;
+            let download = self.querier.download_database(url, self.recovery.cluster_id()).await;
+            if download.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+            {
+                self.recovery.note_refused_copy();
+            }
+            let download = download?;
             let revision = download.revision;
             let bytes = download.bytes;
             let file = HealFiles(self.files.clone()).receive_copy(bytes)?;

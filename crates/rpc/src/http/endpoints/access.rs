@@ -1,10 +1,11 @@
 //! Checks whether a request may be served: its host name, against DNS rebinding, and the origin of
 //! a browser's script.
 
+use api::http::Sender;
 use http::header::{HOST, HeaderName, HeaderValue, ORIGIN};
-use http::{HeaderMap, Method, Request, StatusCode, Uri, Version};
+use http::{Extensions, HeaderMap, Method, Request, StatusCode, Uri, Version};
 
-use super::{HttpResponse, bad_request, bad_request_for, error};
+use super::{HttpResponse, IsSecure, Shared, bad_request, bad_request_for, error};
 use crate::Limits;
 
 /// Rejects a request without a valid `Host` header, as Go's HTTP server does.
@@ -56,16 +57,66 @@ pub(super) fn reject_unlisted_host(
     ))
 }
 
-/// Adds the CORS headers that tell a browser which scripts may use the server.
-pub(super) fn allow_origin(limits: &Limits, headers: &HeaderMap, response: &mut HttpResponse) {
-    let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
-    let allowed = if is_listed(&limits.cors, "*") {
-        HeaderValue::from_static("*")
-    } else if is_listed(&limits.cors, origin) {
-        HeaderValue::from_str(origin).unwrap_or(HeaderValue::from_static(""))
+pub(super) fn sender<'a>(method: &Method, uri: &'a Uri, headers: &'a HeaderMap) -> Sender<'a> {
+    let authority = uri.authority().map(|authority| authority.as_str().as_bytes());
+    Sender::of(method.as_str(), authority, |name| headers.get(name).map(HeaderValue::as_bytes))
+}
+
+/// Returns a test of whether a host name is certain to be this member's. With TLS the client has
+/// verified that. Otherwise `--host-whitelist` or `--advertise-client-urls` must have the name.
+pub(super) fn own_names(shared: &Shared, extensions: &Extensions) -> impl Fn(&str) -> bool {
+    let is_secure = extensions.get().is_some_and(|IsSecure(is_secure)| *is_secure);
+    move |name| {
+        let is_name = |candidate: &str| candidate != "*" && candidate.eq_ignore_ascii_case(name);
+        let has_name =
+            |url: &String| url.parse::<Uri>().is_ok_and(|url| url.host().is_some_and(is_name));
+        let cluster = shared.state.cluster();
+        let member = cluster.member(shared.state.member_id);
+        is_secure
+            || shared.limits.host_whitelist.iter().any(|listed| is_name(listed))
+            || member.is_some_and(|member| member.client_urls.iter().any(has_name))
+    }
+}
+
+/// Rejects the requests of other sites' pages, unless `--cors` is given. A list of origins leaves
+/// that to the browser, as in etcd, but a rebound name would bypass the list.
+pub(super) fn reject_page<B>(shared: &Shared, request: &Request<B>) -> Option<HttpResponse> {
+    let sender = sender(request.method(), request.uri(), request.headers());
+    let is_own_name = own_names(shared, request.extensions());
+    let cors = &shared.limits.cors;
+    let result = if cors.is_empty() {
+        sender.check(is_own_name)
+    } else if is_listed(cors, origin(request.headers())) {
+        Ok(())
     } else {
-        return;
+        sender.check_host(is_own_name)
     };
+    result.err().map(|reason| error(StatusCode::FORBIDDEN, &reason.to_string()))
+}
+
+fn origin(headers: &HeaderMap) -> &str {
+    headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default()
+}
+
+/// The origin that may read the response. Without `--cors`, programs get etcd's default.
+pub(super) fn allowed_origin<B>(limits: &Limits, request: &Request<B>) -> Option<HeaderValue> {
+    let origin = origin(request.headers());
+    // A page could take a response to the user's own request from the browser's cache.
+    if limits.cors.is_empty()
+        && sender(request.method(), request.uri(), request.headers()).is_browser()
+    {
+        None
+    } else if is_listed(&limits.cors, "*") {
+        Some(HeaderValue::from_static("*"))
+    } else if is_listed(&limits.cors, origin) {
+        HeaderValue::from_str(origin).ok()
+    } else {
+        None
+    }
+}
+
+/// Adds the CORS headers that tell a browser which scripts may use the server.
+pub(super) fn allow_origin(allowed: HeaderValue, response: &mut HttpResponse) {
     for (name, value) in [
         ("methods", HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE")),
         ("origin", allowed),

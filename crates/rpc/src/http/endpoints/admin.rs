@@ -1,17 +1,15 @@
 //! Guards the endpoints that show keys or change the member. They are served only to a caller who
 //! could use the whole KV API on the same port, and never to a web page.
 
-mod browser;
-
 use std::sync::Arc;
 
 use api::Error;
 use auth::Identity;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue, X_FRAME_OPTIONS};
 use http::request::Parts;
-use http::{Method, Request, StatusCode, Uri};
+use http::{Method, Request, StatusCode};
 
-use super::{HttpResponse, IsSecure, RequestBody, Shared, error, method_not_allowed};
+use super::{HttpResponse, RequestBody, Shared, access, error, method_not_allowed};
 use crate::Port;
 use crate::call::users::strip_bearer_prefix;
 use crate::transport::Remote;
@@ -47,11 +45,9 @@ pub(super) fn reject_caller(
     if !has_kv_api {
         return Some(error(StatusCode::NOT_FOUND, "404 page not found"));
     }
-    // With TLS the browser has verified that the name is this member's.
-    let is_secure = head.extensions.get().is_some_and(|IsSecure(is_secure)| *is_secure);
-    if let Err(reason) = browser::check(head, |name| is_secure || is_local_host_name(shared, name))
-    {
-        return Some(error(StatusCode::FORBIDDEN, reason));
+    let sender = access::sender(&head.method, &head.uri, &head.headers);
+    if let Err(reason) = sender.check_no_page(access::own_names(shared, &head.extensions)) {
+        return Some(error(StatusCode::FORBIDDEN, &reason.to_string()));
     }
     // The gateway rejects such a certificate even with a token, and an HTTP-only port offers no
     // other access to keys.
@@ -84,17 +80,6 @@ pub(super) async fn read(
         Ok(()) => respond.await,
         Err(reason) => auth_error_response(reason),
     }
-}
-
-/// Whether `--host-whitelist` or `--advertise-client-urls` has this host name.
-fn is_local_host_name(shared: &Shared, name: &str) -> bool {
-    let is_name = |candidate: &str| candidate != "*" && candidate.eq_ignore_ascii_case(name);
-    let has_name =
-        |url: &String| url.parse::<Uri>().is_ok_and(|url| url.host().is_some_and(is_name));
-    let cluster = shared.state.cluster();
-    let member = cluster.member(shared.state.member_id);
-    shared.limits.host_whitelist.iter().any(|listed| is_name(listed))
-        || member.is_some_and(|member| member.client_urls.iter().any(has_name))
 }
 
 /// The user that the client's certificate names.
