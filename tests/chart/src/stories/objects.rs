@@ -61,18 +61,24 @@ fn start_as_subchart(ns: &Namespace, page: &Page) -> Result {
         &ns.expect_failure(&format!("{install} --set=etcd.other=1"))?,
         "add it to parentKeys",
     )?;
-    ns.shell(&format!("{install} --timeout=10m"))?;
+    ns.shell(&format!("{install} --timeout=10m --set=etcd.tls.peer.enabled=false"))?;
     ns.wait_for_rollout()?;
     ns.shell("kubectl exec demo-etcd-0 -- etcdctl put /app/a b")?;
-    ClientConfig::plaintext("demo-etcd", ns).expect_cluster(1)
+    ClientConfig::plaintext("demo-etcd", ns).expect_cluster(1)?;
+
+    ns.step("a cluster without peer TLS keeps its URLs, also after a reinstallation");
+    let plain = "--listen-peer-urls=http://";
+    let preview = format!("{install} --dry-run=server");
+    expect_text(&ns.shell(&preview.replace("helm install", "helm upgrade"))?, plain)?;
+    ns.shell("helm uninstall demo --timeout=10m")?;
+    ns.expect_failure("kubectl get configmap demo-etcd-founded")?;
+    expect_text(&ns.shell(&preview)?, plain)
 }
 
 /// One installation gives peer TLS, authentication and the record of the bootstrap, even if Helm
 /// waits for ready pods before its hooks. An upgrade keeps the certificate.
 fn install_safely(ns: &Namespace) -> Result {
     ns.step("a release with users");
-    ns.shell("helm uninstall demo --timeout=10m")?;
-    ns.expect_failure("kubectl get configmap demo-etcd-founded")?;
     ns.shell(&upgrade("--set=replicas=1,auth.enabled=true --wait --timeout=10m"))?;
     let anonymous = ns.expect_failure(&format!("kubectl exec {} -- etcdctl get a", pod(0)))?;
     expect_text(&anonymous, "user name is empty")?;
