@@ -47,11 +47,15 @@ func main() {
 	out := bufio.NewWriter(os.Stdout)
 	encoder := json.NewEncoder(out)
 	keys := keyPool{}
-	var accepted uint64
+	var accepted, omitted uint64
 	seen := map[string]bool{}
 	for i := range *count {
 		r := generate(keys, *seed, *from+i)
 		r.verdict = judge(r)
+		if !isComparable(r) {
+			omitted++
+			continue
+		}
 		if r.Error == "" {
 			accepted++
 			r.revocation = revoke(r, *seed)
@@ -70,7 +74,7 @@ func main() {
 	if err := out.Flush(); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Fprintf(os.Stderr, "%d accepted, %d refused\n", accepted, *count-accepted)
+	fmt.Fprintf(os.Stderr, "%d accepted, %d refused, %d omitted\n", accepted, *count-accepted-omitted, omitted)
 }
 
 func must[T any](value T, err error) T {

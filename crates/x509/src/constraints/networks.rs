@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use crate::Error;
 use crate::names::address;
 
-/// An address with the length of its prefix. The address may have further bits set.
+/// The first address of a network, with the length of its prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Network {
     address: IpAddr,
@@ -26,6 +26,12 @@ impl Network {
         if address_bits(mask).trailing_zeros() < host_bits {
             return Err(Error::Malformed(format!("IP constraint contained invalid mask {mask}")));
         }
+        // With host bits, the search would miss the addresses below this one.
+        let masked = address_bits(first) & address_bits(mask);
+        let first = match first {
+            IpAddr::V4(_) => Ipv4Addr::from_bits(masked as u32).into(),
+            IpAddr::V6(_) => Ipv6Addr::from_bits(masked).into(),
+        };
         Ok(Self { address: first, host_bits: std::cmp::Reverse(host_bits) })
     }
 
@@ -88,8 +94,7 @@ impl Networks {
         self.v4.is_empty() && self.v6.is_empty()
     }
 
-    /// The network that contains an address. Like Go, this checks only the nearest one, so that
-    /// both agree even on networks that are not given by their first address.
+    /// The network that contains an address.
     pub(super) fn find(&self, address: IpAddr) -> Option<Network> {
         let family = if address.is_ipv4() { &self.v4 } else { &self.v6 };
         let after = family.partition_point(|network| network.address <= address);

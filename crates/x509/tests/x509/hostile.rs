@@ -4,9 +4,9 @@ use data_encoding::BASE64;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, GeneralSubtree,
-    IsCa, Issuer, KeyIdMethod, KeyPair, NameConstraints, PublicKeyData, RevokedCertParams,
-    SignatureAlgorithm, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CidrSubnet, DnType,
+    GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, NameConstraints, PublicKeyData,
+    RevokedCertParams, SignatureAlgorithm, date_time_ymd,
 };
 use testkit::fuzz::chain;
 use x509::{Certificate, Revoked, Role, Roots};
@@ -84,6 +84,22 @@ fn a_distrusted_key_is_rejected_even_in_the_bundle() {
     roots.add(Certificate::parse(&der).expect("a root"));
     let verified = roots.verify(&der, &[[0; 0]; 0], Role::Client, NOW);
     assert_eq!(verified.expect_err("distrusted").to_string(), error);
+}
+
+#[test]
+fn an_excluded_network_may_be_named_by_any_of_its_addresses() {
+    let mut root = Subject::new("root", Vec::new());
+    let network = |address| GeneralSubtree::IpAddress(CidrSubnet::V4(address, [255, 255, 255, 0]));
+    root.params.name_constraints = Some(NameConstraints {
+        permitted_subtrees: Vec::new(),
+        excluded_subtrees: vec![network([10, 0, 0, 0]), network([192, 0, 2, 200])],
+    });
+    for (address, is_accepted) in
+        [("192.0.2.7", false), ("192.0.2.201", false), ("192.0.3.7", true)]
+    {
+        let leaf = root.sign(&Subject::new("leaf", vec![address.to_owned()]));
+        assert_eq!(root.verify_chain(&[leaf]) == "accepted", is_accepted, "{address}");
+    }
 }
 
 #[test]
