@@ -22,7 +22,7 @@ pub(crate) use builder::Builder;
 pub(crate) use history::{Change, ChangeKind, KeyHistory, KeyState, Origin};
 pub(crate) use leaf::common_prefix_len;
 use leaf::{Leaf, Record};
-use packed::Histories;
+use packed::{Histories, add_lease};
 pub(crate) use pending_deletion::{Keys, PendingDeletion};
 use tree::{LiveCount, Part, ScanRange, Tree, in_direction};
 
@@ -222,17 +222,19 @@ impl Index {
     }
 
     /// Adds a put; returns the state of the key that it replaces.
-    pub(crate) fn put(&mut self, key: &[u8], rev: Rev, leased: bool) -> Option<KeyState> {
+    pub(crate) fn put(&mut self, key: &[u8], rev: Rev, lease: i64) -> Option<KeyState> {
         assert!(
             self.pending_deletion.as_ref().is_none_or(|deletion| !deletion.contains(key)),
             "the key is not doomed"
         );
-        let change = Change::new(rev, if leased { ChangeKind::PutLeased } else { ChangeKind::Put });
+        let kind = if lease == 0 { ChangeKind::Put } else { ChangeKind::PutLeased };
+        let change = Change::new(rev, kind);
         let mut previous = None;
         self.tree.change(key, |leaf, live_count| {
             let position = leaf.search(key);
             let history = position.map(|pos| leaf.history(pos)).unwrap_or_default();
             previous = self.histories.push(history, change, &mut self.history_buffer);
+            add_lease(&mut self.history_buffer, lease);
             if previous.is_none() {
                 *live_count = live_count.plus(LiveCount { live: 1, changed_at_rev: rev.main });
             }
@@ -255,6 +257,24 @@ impl Index {
             }
         });
         previous
+    }
+
+    /// Supplies the lease of a key that was built without it. Returns false, and changes nothing,
+    /// unless the key lacks its lease and `lease` is one.
+    pub(crate) fn supply_lease(&mut self, key: &[u8], lease: i64) -> bool {
+        let mut is_supplied = false;
+        self.tree.change(key, |leaf, _| {
+            let position = leaf.search(key).ok()?;
+            let history = leaf.history(position);
+            if lease != 0 && self.histories.get(history, LATEST_REVISION)?.lease.is_none() {
+                history.clone_into(&mut self.history_buffer);
+                add_lease(&mut self.history_buffer, lease);
+                leaf.set_history(position, &self.history_buffer);
+                is_supplied = true;
+            }
+            None
+        });
+        is_supplied
     }
 
     /// Calls `visit` for the keys of `span` that exist at revision `at_rev`, starting at `cursor`

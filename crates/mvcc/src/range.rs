@@ -14,15 +14,17 @@ pub struct RangeArgs<'a> {
     pub key: &'a [u8],
     /// Empty: `key` alone. `"\0"`: all keys from `key` on. Otherwise the first key after the range.
     pub range_end: &'a [u8],
-    /// The maximum number of key-value pairs; 0 or less means no limit.
+    /// The maximum number of key-value pairs, after the sort; 0 or less means no limit.
+    // DIFF(etcd): without a sort order, etcd applies the limit before the sort.
     pub limit: i64,
     /// The revision to read at; 0 or less means the current one.
     pub revision: i64,
-    /// The direction of the sort.
+    /// The direction of the sort. Without one, the order is ascending.
     pub sort_order: SortOrder,
     /// The field to sort by.
     pub sort_target: SortTarget,
-    /// Leaves out the values, and also the leases unless the sort is by value.
+    /// Leaves out the values.
+    // DIFF(etcd): etcd 3.7 also leaves out the leases, unless the sort is by value.
     pub keys_only: bool,
     /// Only counts the keys.
     pub count_only: bool,
@@ -106,17 +108,8 @@ impl RangeArgs<'_> {
         self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
     }
 
-    /// The number of key-value pairs to fetch in key order before the sort. With sort order NONE,
-    /// etcd sorts the first key-value pairs in key order, not the whole range, and so does this.
-    pub(crate) fn fetch_limit(&self) -> usize {
-        if self.sort_order == SortOrder::None && !self.is_filtered() {
-            self.limit().saturating_add(1)
-        } else {
-            usize::MAX
-        }
-    }
-
-    /// Whether key-value pairs are built from the index, without reading the backend.
+    /// Whether key-value pairs are built from the index. The backend is then read only for a key
+    /// that had a lease, and has changed since the revision of the range.
     pub(crate) fn is_from_index(&self) -> bool {
         self.keys_only && self.sort_target != SortTarget::Value
     }

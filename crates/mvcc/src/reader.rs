@@ -83,10 +83,8 @@ impl Reader {
         self.read(|view| view.range_until(args, &is_cancelled, &mut sink))
     }
 
-    /// Reads one chunk of a range stream: the next `args.limit` records in key order. `args.key` is
-    /// the first key of the chunk, and after the first chunk the caller sets `args.revision` to
-    /// that chunk's revision. Sorting applies within the chunk. Filters and `count_only` are
-    /// ignored, and keys after the chunk are not counted.
+    /// Reads the first chunk of a range: up to `args.limit` records, in ascending order of the sort
+    /// target. The sort order, filters and `count_only` are ignored, and keys are not counted.
     ///
     /// # Errors
     /// As [`Reader::range`].
@@ -95,7 +93,7 @@ impl Reader {
         args: &RangeArgs<'_>,
         sink: impl FnMut(Record<'_>),
     ) -> Result<RangeChunk, Error> {
-        self.pin().range_chunk_while(args, |_| true, sink)
+        self.pin().range_chunk_while(args, None, |_| true, sink)
     }
 
     /// Reads one record at the current revision.
@@ -275,19 +273,23 @@ impl Pinned {
         self.read(|view| view.range(args, &mut sink))
     }
 
-    /// Like [`Reader::range_chunk`] at that moment, but the chunk ends before the first record
-    /// whose size `fits` rejects, so it may be empty. `fits` gets the sizes in key order, possibly
-    /// while the index is locked.
+    /// Like [`Reader::range_chunk`] at that moment, for any chunk of a range stream. After the
+    /// first one, `first` is the [next key](RangeChunk::next), and `args.revision` must name the
+    /// stream's revision.
+    ///
+    /// The chunk ends before the first record whose size `fits` rejects, so it may be empty. `fits`
+    /// may be called while the index is locked.
     ///
     /// # Errors
     /// As [`Reader::range`].
     pub fn range_chunk_while(
         &self,
         args: &RangeArgs<'_>,
+        first: Option<&[u8]>,
         mut fits: impl FnMut(usize) -> bool,
         mut sink: impl FnMut(Record<'_>),
     ) -> Result<RangeChunk, Error> {
-        self.read(|view| view.range_chunk(args, &mut fits, &mut sink))
+        self.read(|view| view.range_chunk(args, first, &mut fits, &mut sink))
     }
 
     fn read<T>(&self, read: impl FnOnce(View<'_>) -> Result<T, Error>) -> Result<T, Error> {

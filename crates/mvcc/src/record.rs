@@ -25,17 +25,18 @@ pub(crate) fn missing_record<T>(rev: Rev) -> T {
     panic!("range failed to find revision {}/{} in bucket key", rev.main, rev.sub)
 }
 
-pub(crate) fn index_kv<'a>(key: &'a [u8], state: &KeyState) -> KeyValueRef<'a> {
+pub(crate) fn index_kv<'a>(key: &'a [u8], state: &KeyState, lease: i64) -> KeyValueRef<'a> {
     KeyValueRef {
         key,
         create_revision: state.created,
         mod_revision: state.modified.main,
         version: state.version,
         value: b"",
-        lease: 0,
+        lease,
     }
 }
 
-pub(crate) fn encode_index_kv(key: &[u8], state: &KeyState) -> Bytes {
-    index_kv(key, state).encode_to_vec().into()
+/// The record without its value; `None` if the index lacks its lease.
+pub(crate) fn encode_index_kv(key: &[u8], state: &KeyState) -> Option<Bytes> {
+    Some(index_kv(key, state, state.lease?).encode_to_vec().into())
 }

@@ -114,14 +114,15 @@ fn build(runs: Vec<SortedRun>) -> Result<(Index, Vec<(Bytes, i64)>), Error> {
         let mut lease = 0;
         let mut previous = None;
         let mut has_repeated_revision = false;
-        let key_entries = entries.take_key().take_while(|entry| {
-            lease = entry.lease;
-            has_repeated_revision =
-                previous.replace(entry.change.rev()) == Some(entry.change.rev());
-            !has_repeated_revision
-        });
         index.push(&key, |history| {
-            history.refill(Some(first.origin), key_entries.map(|entry| entry.change))
+            let key_entries = entries.take_key().take_while(|entry| {
+                lease = entry.lease;
+                has_repeated_revision =
+                    previous.replace(entry.change.rev()) == Some(entry.change.rev());
+                !has_repeated_revision
+            });
+            history.refill(Some(first.origin), key_entries.map(|entry| entry.change));
+            lease
         });
         if has_repeated_revision {
             return Err(OUT_OF_ORDER);

@@ -38,7 +38,7 @@ impl SavedIndex {
     /// store must not be in a deletion or a compaction.
     ///
     /// Returns false, and the blocks are useless, if a key has a lease but no attachment. That
-    /// lease does not exist, and only the key's record has its ID.
+    /// lease does not exist, so the blocks lack its ID.
     ///
     /// # Errors
     /// Those of `write`.
@@ -87,22 +87,32 @@ impl SavedIndex {
         let mut revision = 1;
         let mut changes = Vec::new();
         let mut is_first = true;
+        let mut leased_keys = 0;
         read_list(&mut read, |key, is_ascending, bytes| {
             let origin = take_history(bytes, &mut changes)?;
             revision = revision.max(changes.last()?.rev().main);
             let is_in_order = std::mem::take(&mut is_first) || is_ascending;
-            is_in_order
-                .then(|| index.push(key, |history| history.refill(origin, changes.drain(..))))
+            is_in_order.then(|| {
+                index.push(key, |history| {
+                    history.refill(origin, changes.drain(..));
+                    leased_keys += usize::from(history.is_leased());
+                    0
+                });
+            })
         })?;
+        let mut index = index.finish();
 
         let mut leases = Vec::new();
         let mut lease = 0_i64;
         read_list(&mut read, |key, _, bytes| {
             lease = lease.wrapping_add_unsigned(varint::try_take(bytes)?);
             leases.push((Bytes::copy_from_slice(key), lease));
-            Some(())
+            index.supply_lease(key, lease).then_some(())
         })?;
-        Ok(Self(Restored { index: index.finish(), revision, leases, leaves: None }))
+        if leases.len() != leased_keys {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a key lacks its lease"));
+        }
+        Ok(Self(Restored { index, revision, leases, leaves: None }))
     }
 
     /// Whether reading all records of `backend` gives the same result. This is meant for tests.

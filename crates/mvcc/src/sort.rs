@@ -6,11 +6,12 @@
 use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};
 
+use api::key_value::KeyValueRef;
 use backend::Bucket;
 use bytes::Bytes;
 
 use crate::index::KeyState;
-use crate::record::{decode, encode_index_kv, missing_record, rev_of};
+use crate::record::{decode, encode_index_kv, index_kv, missing_record, rev_of};
 use crate::rev::REV_KEY_BYTES;
 use crate::{Error, RangeArgs, Rev, SortOrder, SortTarget};
 
@@ -18,6 +19,8 @@ use crate::{Error, RangeArgs, Rev, SortOrder, SortTarget};
 /// sort.
 pub(crate) struct Sorter<'a> {
     args: &'a RangeArgs<'a>,
+    /// The key-value pair at which an ascending sort resumes. Those before it are dropped.
+    first: Option<KeyValueRef<'a>>,
     /// The number of keys that were pushed.
     key_count: usize,
     /// Invariant: items that compare equal are in key order.
@@ -44,9 +47,10 @@ pub(crate) struct Item {
 }
 
 impl<'a> Sorter<'a> {
-    pub(crate) fn new(args: &'a RangeArgs<'a>) -> Self {
+    pub(crate) fn new(args: &'a RangeArgs<'a>, first: Option<KeyValueRef<'a>>) -> Self {
         Self {
             args,
+            first,
             key_count: 0,
             items: Vec::new(),
             is_truncated: false,
@@ -62,18 +66,19 @@ impl<'a> Sorter<'a> {
     pub(crate) fn push(&mut self, key: &[u8], state: &KeyState) {
         self.key_count += 1;
         let modified = state.modified;
-        let sort_key = match self.args.sort_target {
-            SortTarget::Key => {
-                i64::try_from(self.key_count).expect("there are fewer than 2^63 keys")
-            }
-            SortTarget::Version => state.version,
-            SortTarget::Create => state.created,
-            SortTarget::Mod => modified.main,
-            SortTarget::Value => return self.keys_to_read.push((Bucket::Key, modified.to_key())),
+        let target = self.args.sort_target;
+        let Some(sort_key) = number(target, &index_kv(key, state, 0)) else {
+            return self.keys_to_read.push((Bucket::Key, modified.to_key()));
         };
+        if self
+            .first
+            .is_some_and(|first| (Some(sort_key), key) < (number(target, &first), first.key))
+        {
+            return;
+        }
         if self.is_within_limit(sort_key, b"") {
-            let record =
-                if self.args.is_from_index() { encode_index_kv(key, state) } else { Bytes::new() };
+            let record = if self.args.is_from_index() { encode_index_kv(key, state) } else { None };
+            let record = record.unwrap_or_default();
             self.items.push(Item { modified, record, sort_key, value: 0..0 });
         }
     }
@@ -103,9 +108,11 @@ impl<'a> Sorter<'a> {
             let modified = rev_of(&keys[position].1);
             let record = record.unwrap_or_else(|| missing_record(modified));
             // Records that cannot be decoded are rejected when the store is restored.
-            let value = decode(&record).map_or(b"".as_slice(), |kv| kv.value);
+            let KeyValueRef { key, value, .. } = decode(&record).unwrap_or_default();
             let sort_key = abbreviated_key(value);
-            if self.is_within_limit(sort_key, value) {
+            if self.first.is_none_or(|first| (value, key) >= (first.value, first.key))
+                && self.is_within_limit(sort_key, value)
+            {
                 let value = range_in(&record, value);
                 self.items.push(Item { modified, record: record.lend(), sort_key, value });
             }
@@ -141,6 +148,18 @@ impl<'a> Sorter<'a> {
 impl Item {
     fn value(&self) -> &[u8] {
         &self.record[self.value.clone()]
+    }
+}
+
+/// The number by which a key-value pair is sorted; `None` if it is sorted by its value.
+#[inline]
+fn number(target: SortTarget, kv: &KeyValueRef<'_>) -> Option<i64> {
+    match target {
+        SortTarget::Key => unreachable!("the index has the keys in their order"),
+        SortTarget::Version => Some(kv.version),
+        SortTarget::Create => Some(kv.create_revision),
+        SortTarget::Mod => Some(kv.mod_revision),
+        SortTarget::Value => None,
     }
 }
 

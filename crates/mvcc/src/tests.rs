@@ -188,3 +188,18 @@ fn a_commit_does_not_copy_the_values_that_it_removes() {
     let cost = measure(|| drop(committer.commit(batch).expect("a commit")));
     assert!(cost.peak_bytes < VALUE_BYTES, "{cost:?}");
 }
+
+#[test]
+fn a_list_of_keys_reads_only_leased_records_that_have_been_replaced() {
+    let mut member = Member::with(0);
+    for number in 0..1000 {
+        member.write(|txn| drop(txn.put(&key(number), b"value", 7, false).expect("a put")));
+    }
+    let revision = member.store.revision();
+    member.put(&key(1), b"value");
+    for sort_target in [SortTarget::Key, SortTarget::Mod] {
+        let keys = RangeArgs { keys_only: true, sort_target, ..all() };
+        assert_eq!(member.range(&keys, 1000).decoded, 0);
+        assert_eq!(member.range(&RangeArgs { revision, ..keys }, 1000).decoded, 1);
+    }
+}

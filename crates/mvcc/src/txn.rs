@@ -8,7 +8,6 @@ use backend::{Backend, Bucket, Record};
 use bytes::Bytes;
 
 use crate::index::{Cursor, Index, KeyState, Span};
-use crate::record::decode;
 use crate::rev::LATEST_REVISION;
 use crate::shared::KEYS_PER_LOCK;
 use crate::view::View;
@@ -127,17 +126,17 @@ impl<'a> WriteTxn<'a> {
         prev_kv: bool,
     ) -> Result<Put, Error> {
         let rev = self.next_rev();
-        let insert = || self.reader.shared.index.write().put(key, rev, lease != 0);
+        let insert = || self.reader.shared.index.write().put(key, rev, lease);
         let quotas = &self.reader.shared.quotas;
         let prev_state =
             if quotas.has_rules() { quotas.on_put(key, value, rev, insert) } else { insert() };
         let prev = match &prev_state {
-            Some(prev_state) if prev_kv || self.want_prev || prev_state.leased => {
+            Some(prev_state) if prev_kv || self.want_prev => {
                 Some(self.view().record(prev_state.modified)?)
             }
             _ => None,
         };
-        let prev_lease = lease_of(prev_state.as_ref(), prev.as_ref())?;
+        let prev_lease = prev_state.as_ref().map_or(0, KeyState::replaced_lease);
         let kv = KeyValueRef {
             key,
             create_revision: prev_state.map_or(rev.main, |prev_state| prev_state.created),
@@ -211,8 +210,11 @@ impl<'a> WriteTxn<'a> {
             });
             quotas.on_delete(records);
         }
-        self.fetch_prev(tombstones, prev_kv)?;
-        self.write_deletes(tombstones, prev_kv, deleted)
+        if prev_kv || self.want_prev {
+            self.fetch_prev(tombstones)?;
+        }
+        self.write_deletes(tombstones, prev_kv, deleted);
+        Ok(())
     }
 
     /// Reads a range, including the changes of this transaction.
@@ -289,15 +291,9 @@ impl<'a> WriteTxn<'a> {
         self.backend.write().reserve(Bucket::Key, key_count);
     }
 
-    /// Reads the previous key-value pairs that the caller or a watcher wants, and those that have a
-    /// lease.
-    fn fetch_prev(&self, tombstones: &mut [Tombstone], prev_kv: bool) -> Result<(), Error> {
-        let fetch_all = prev_kv || self.want_prev;
-        let mut to_fetch: Vec<_> = tombstones
-            .iter_mut()
-            .filter(|tombstone| fetch_all || tombstone.last_state.leased)
-            .collect();
-        let keys: Vec<_> = to_fetch
+    /// Reads the previous key-value pairs.
+    fn fetch_prev(&self, tombstones: &mut [Tombstone]) -> Result<(), Error> {
+        let keys: Vec<_> = tombstones
             .iter()
             .map(|tombstone| (Bucket::Key, tombstone.last_state.modified.to_key()))
             .collect();
@@ -305,10 +301,10 @@ impl<'a> WriteTxn<'a> {
             return Ok(());
         }
         self.reader.backend.get_many(&keys, |index, record| {
-            to_fetch[index].prev_kv = record.map(|record| record.to_owned());
+            tombstones[index].prev_kv = record.map(|record| record.to_owned());
             ControlFlow::Continue(())
         })?;
-        let are_all_found = to_fetch.iter().all(|tombstone| tombstone.prev_kv.is_some());
+        let are_all_found = tombstones.iter().all(|tombstone| tombstone.prev_kv.is_some());
         assert!(are_all_found, "a key of the index has no row in the backend");
         Ok(())
     }
@@ -319,7 +315,7 @@ impl<'a> WriteTxn<'a> {
         tombstones: &mut Vec<Tombstone>,
         wants_prev_kvs: bool,
         deleted: &mut DeleteRange,
-    ) -> Result<(), Error> {
+    ) {
         // The events and the records of a chunk share one buffer, which has no spare capacity.
         let encoded_kvs = Bytes::copy_from_slice(&self.encoded_kvs);
         let mut writer = self.backend.write();
@@ -329,20 +325,16 @@ impl<'a> WriteTxn<'a> {
             // the key.
             let record = encoded_kvs.slice(kv.start..key.end);
             writer.put_ascending(Bucket::Key, &rev.to_tombstone_key(), record);
-            if state.leased {
-                deleted
-                    .leased
-                    .push((encoded_kvs.slice(key), lease_of(Some(&state), prev_kv.as_ref())?));
+            let lease = state.replaced_lease();
+            if lease != 0 {
+                deleted.leased.push((encoded_kvs.slice(key), lease));
             }
             if wants_prev_kvs {
                 deleted.prev_kvs.extend(prev_kv.clone());
             }
-            // A record that was read only for its lease is freed now, and not with all events at
-            // once.
             let prev_kv = if self.want_prev { prev_kv } else { None };
             self.events.push(Event { kind: EventKind::Delete, kv: encoded_kvs.slice(kv), prev_kv });
         }
-        Ok(())
     }
 }
 
@@ -355,12 +347,4 @@ impl Drop for WriteTxn<'_> {
 
 fn sub_revision(len: usize) -> i64 {
     i64::try_from(len).expect("a vector is shorter than 2^63")
-}
-
-/// The lease of a replaced record. The record was read if the index marks it as leased.
-fn lease_of(state: Option<&KeyState>, record: Option<&Bytes>) -> Result<i64, Error> {
-    match (state, record) {
-        (Some(state), Some(record)) if state.leased => Ok(decode(record)?.lease),
-        _ => Ok(0),
-    }
 }

@@ -60,8 +60,9 @@ impl View<'_> {
         } else {
             args.limit().min(key_count)
         };
-        cursor.is_done()
-            && (args.count_only || args.is_from_index() || record_count <= SHORT_RECORDS_MAX)
+        let reads_no_records =
+            args.count_only || (args.is_from_index() && at_rev == self.current_rev);
+        cursor.is_done() && (reads_no_records || record_count <= SHORT_RECORDS_MAX)
     }
 
     /// Reads a range and passes each record to `sink`.
@@ -87,7 +88,7 @@ impl View<'_> {
         } else if args.sort_target == SortTarget::Key {
             self.range_in_key_order(args, &span, at_rev, &mut result, sink)?;
         } else {
-            self.range_sorted(args, &span, at_rev, &mut result, sink)?;
+            self.range_sorted(args, &span, at_rev, None, &mut result, sink)?;
         }
         Ok(result)
     }
@@ -103,30 +104,53 @@ impl View<'_> {
         Ok(if is_cancelled() { None } else { Some(result) })
     }
 
-    /// Reads the next records of a range while `fits` accepts their sizes, without counting the
-    /// keys after them.
+    /// Reads the next records of a range in ascending order, from the key `first` on, while `fits`
+    /// accepts their sizes.
     pub(crate) fn range_chunk(
         &self,
         args: &RangeArgs<'_>,
+        first: Option<&[u8]>,
         fits: &mut dyn FnMut(usize) -> bool,
         sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<RangeChunk, Error> {
-        let (at_rev, span) = self.resolve(args)?;
+        let RangeArgs { key, range_end, limit, revision, sort_target, keys_only, .. } = *args;
+        let is_sorted = sort_target != SortTarget::Key;
+        let key = if is_sorted { key } else { first.unwrap_or(key) };
+        let args = RangeArgs {
+            key,
+            range_end,
+            limit,
+            revision,
+            sort_target,
+            keys_only,
+            ..RangeArgs::default()
+        };
+        let (at_rev, span) = self.resolve(&args)?;
         let mut chunk = RangeChunk { revision: self.current_rev, records: 0, next: None };
         let Some(span) = span else { return Ok(chunk) };
-        if args.in_key_order() {
-            self.chunk_in_key_order(args, &span, at_rev, &mut chunk, fits, sink)?;
+        if !is_sorted {
+            self.chunk_in_key_order(&args, &span, at_rev, &mut chunk, fits, sink)?;
             return Ok(chunk);
         }
-        // The sort can begin only when the end of the chunk is known.
-        self.chunk_in_key_order(args, &span, at_rev, &mut chunk, fits, &mut |_| ())?;
-        if chunk.records > 0 {
-            let RangeArgs { key, sort_order, sort_target, keys_only, .. } = *args;
-            let range_end = chunk.next.as_deref().unwrap_or(args.range_end);
-            let all = RangeArgs { key, range_end, revision: at_rev, ..RangeArgs::default() };
-            self.range(&RangeArgs { sort_order, sort_target, keys_only, ..all }, sink)?;
-        }
-        Ok(chunk)
+        // Each chunk sorts the range again, so that a stream keeps nothing but the next key.
+        let first = first.map(|key| self.record_at(key, at_rev)).transpose()?.flatten();
+        let first = first.as_deref().map(decode).transpose()?;
+        let with_next =
+            RangeArgs { limit: if limit > 0 { limit.saturating_add(1) } else { 0 }, ..args };
+        let mut result = RangeResult { revision: self.current_rev, count: 0, more: false };
+        let mut next = None;
+        self.range_sorted(&with_next, &span, at_rev, first, &mut result, &mut |record| {
+            if next.is_some() {
+                return;
+            }
+            if chunk.records < args.limit() && fits(record.len()) {
+                chunk.records += 1;
+                sink(record);
+            } else {
+                next = Some(decode(&record).map(|kv| kv.key.to_vec()));
+            }
+        })?;
+        Ok(RangeChunk { next: next.transpose()?, ..chunk })
     }
 
     fn chunk_in_key_order(
@@ -149,8 +173,10 @@ impl View<'_> {
                 if chunk.next.is_some() {
                     return;
                 }
+                // No lease has a longer encoding than -1.
+                let lease = state.lease.unwrap_or(-1);
                 if chunk.records < limit
-                    && (!is_from_index || fits(index_kv(key, &state).encoded_len()))
+                    && (!is_from_index || fits(index_kv(key, &state, lease).encoded_len()))
                 {
                     chunk.records += 1;
                     pending.push(args, key, &state);
@@ -229,19 +255,20 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Sorts by a field other than the key. Records can be sent only after the walk.
+    /// Sorts by a field other than the key, and leaves out the records before `first`. Records can
+    /// be sent only after the walk.
     fn range_sorted(
         &self,
         args: &RangeArgs<'_>,
         span: &Span<'_>,
         at_rev: i64,
+        first: Option<KeyValueRef<'_>>,
         result: &mut RangeResult,
         sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
-        let mut sorter = Sorter::new(args);
-        let fetch_limit = args.fetch_limit();
+        let mut sorter = Sorter::new(args, first);
         let mut cursor = Cursor::default();
-        while !cursor.is_done() && sorter.key_count() < fetch_limit && !self.is_cancelled() {
+        while !cursor.is_done() && !self.is_cancelled() {
             self.shared.index.read().walk(
                 span,
                 &mut cursor,
@@ -249,14 +276,13 @@ impl View<'_> {
                 KEYS_PER_LOCK,
                 |key, state| {
                     result.count += 1;
-                    if sorter.key_count() < fetch_limit && args.passes_filters(&state) {
+                    if args.passes_filters(&state) {
                         sorter.push(key, &state);
                     }
                 },
             );
             sorter.flush(self.backend)?;
         }
-        result.count += self.count(span, cursor, at_rev);
         result.more = sorter.key_count() > args.limit();
         self.send_sorted(args, sorter, sink)
     }
@@ -270,7 +296,9 @@ impl View<'_> {
         let mut pending = PendingRecords::default();
         for chunk in sorter.finish().chunks(KEYS_PER_LOCK).take_while(|_| !self.is_cancelled()) {
             for item in chunk {
-                if args.is_from_index() {
+                if args.is_from_index() && item.record.is_empty() {
+                    send_stored(args, self.backend, item.modified, sink)?;
+                } else if args.is_from_index() {
                     sink(Record::Made(&item.record));
                 } else if args.sort_target == SortTarget::Value {
                     // The record may point into the memory map, so a receiver that keeps it must
@@ -292,18 +320,13 @@ impl View<'_> {
         state: &KeyState,
         sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
-        if args.is_from_index() {
-            sink(Record::Made(&encode_index_kv(key, state)));
+        if args.is_from_index()
+            && let Some(record) = encode_index_kv(key, state)
+        {
+            sink(Record::Made(&record));
             return Ok(());
         }
-        let mut result = Ok(());
-        let keys = [(Bucket::Key, state.modified.to_key())];
-        self.backend.get_many(&keys, |_, record| {
-            result =
-                send_record(args, record.unwrap_or_else(|| missing_record(state.modified)), sink);
-            ControlFlow::Continue(())
-        })?;
-        result
+        send_stored(args, self.backend, state.modified, sink)
     }
 }
 
@@ -315,12 +338,17 @@ struct PendingRecords {
     /// each.
     encoded: Vec<u8>,
     record_ends: Vec<usize>,
+    /// The records whose leases the index lacks. Each is empty in `encoded`, and is read instead.
+    without_lease: Vec<Rev>,
 }
 
 impl PendingRecords {
     fn push(&mut self, args: &RangeArgs<'_>, key: &[u8], state: &KeyState) {
         if args.is_from_index() {
-            index_kv(key, state).encode(&mut self.encoded);
+            match state.lease {
+                Some(lease) => index_kv(key, state, lease).encode(&mut self.encoded),
+                None => self.without_lease.push(state.modified),
+            }
             self.record_ends.push(self.encoded.len());
         } else {
             self.keys.push((Bucket::Key, state.modified.to_key()));
@@ -347,8 +375,13 @@ impl PendingRecords {
     ) -> Result<Option<(usize, Vec<u8>)>, Error> {
         let mut result = Ok(None);
         let mut start = 0;
+        let mut without_lease = self.without_lease.drain(..);
         for &end in &self.record_ends {
-            sink(Record::Made(&self.encoded[start..end]));
+            if start < end {
+                sink(Record::Made(&self.encoded[start..end]));
+            } else if let Some(rev) = without_lease.next() {
+                send_stored(args, backend, rev, sink)?;
+            }
             start = end;
         }
         if !self.keys.is_empty() {
@@ -372,8 +405,23 @@ impl PendingRecords {
     }
 }
 
-/// Sends a record that was read from the backend. The value is left out if only keys are wanted,
-/// which happens here when the sort was by value.
+/// Reads the record of one revision, and sends it.
+#[inline]
+fn send_stored(
+    args: &RangeArgs<'_>,
+    backend: &backend::Reader,
+    rev: Rev,
+    sink: &mut dyn FnMut(Record<'_>),
+) -> Result<(), Error> {
+    let mut result = Ok(());
+    backend.get_many(&[(Bucket::Key, rev.to_key())], |_, record| {
+        result = send_record(args, record.unwrap_or_else(|| missing_record(rev)), sink);
+        ControlFlow::Continue(())
+    })?;
+    result
+}
+
+/// Sends a record that was read from the backend. The value is left out if only keys are wanted.
 fn send_record(
     args: &RangeArgs<'_>,
     record: Record<'_>,

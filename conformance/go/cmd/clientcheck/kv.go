@@ -178,12 +178,13 @@ func rangeCases(e *env) {
 		t.Equal("kvs", full(answer.Kvs), fmt.Sprintf("r/a=(%d,%d,3,0) r/b=(%d,%d,2,0)", rev(0), rev(7), rev(1), rev(5)))
 		t.Equal("more", answer.More, true)
 	})
-	e.Case("range: sort order none with a target sorts only the first limit+1 keys", func(t *harness.T) {
+	// etcd sorts only the first limit+1 keys, so the limit is one less than their number.
+	e.Case("range: sort order none with a target is ascending", func(t *harness.T) {
 		answer, err := e.kv.Range(harness.Timeout(seconds(5)), &pb.RangeRequest{
-			Key: []byte("r/"), RangeEnd: []byte("r0"), Limit: 2, SortTarget: pb.RangeRequest_VALUE,
+			Key: []byte("r/"), RangeEnd: []byte("r0"), Limit: 4, SortTarget: pb.RangeRequest_VALUE,
 		})
 		t.OK(err)
-		t.Equal("keys", names(answer.Kvs), "r/c r/a")
+		t.Equal("keys", names(answer.Kvs), "r/c r/e r/d r/a")
 	})
 	e.Case("range: from key and whole space", func(t *harness.T) {
 		all := e.get(t, "", clientv3.WithPrefix(), clientv3.WithCountOnly()).Count

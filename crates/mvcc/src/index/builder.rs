@@ -1,6 +1,7 @@
 //! Builds an index from sorted keys, a whole leaf at a time.
 
 use super::leaf::Leaf;
+use super::packed::add_lease;
 use super::tree::LiveCount;
 use super::{Index, KeyHistory};
 
@@ -14,16 +15,19 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    /// Adds a key that is above all others. `fill` gets its history, which is empty.
-    pub(crate) fn push(&mut self, key: &[u8], fill: impl FnOnce(&mut KeyHistory)) {
+    /// Adds a key that is above all others. `fill` gets its history, which is empty. It returns the
+    /// lease of the last change, or 0 if there is none or [`Index::supply_lease`] will follow.
+    pub(crate) fn push(&mut self, key: &[u8], fill: impl FnOnce(&mut KeyHistory) -> i64) {
         let Index { histories, history_buffer, .. } = &mut self.index;
+        let mut lease = 0;
         let live_count = histories.change(b"", history_buffer, |history| {
-            fill(history);
+            lease = fill(history);
             LiveCount {
                 live: usize::from(history.is_live()),
                 changed_at_rev: history.liveness_changed_at(),
             }
         });
+        add_lease(history_buffer, lease);
         self.live_count = self.live_count.plus(live_count);
         self.open_leaf.push([key, b""], history_buffer);
         if self.open_leaf.is_full() {

@@ -10,8 +10,7 @@ use crate::rev::LATEST_REVISION;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeKind {
     Put,
-    /// A put with a lease. The lease ID is only in the record, so a change that replaces this one
-    /// has to read the record.
+    /// A put with a lease. The index has the lease ID only while this is the key's last change.
     PutLeased,
     Tombstone,
 }
@@ -36,8 +35,9 @@ pub(crate) struct KeyState {
     pub(crate) created: i64,
     /// The number of puts since the key was created.
     pub(crate) version: i64,
-    /// Whether the record has a lease.
-    pub(crate) leased: bool,
+    /// The lease of the record; 0 if it has none. `None` if only the record has the ID, because a
+    /// later change has replaced it.
+    pub(crate) lease: Option<i64>,
 }
 
 /// The outcome of [`KeyHistory::compact`].
@@ -117,8 +117,16 @@ impl Change {
     }
 
     pub(super) fn to_state(self, created: i64, version: i64) -> KeyState {
-        let leased = self.kind == ChangeKind::PutLeased;
-        KeyState { modified: self.rev(), created, version, leased }
+        let lease = if self.kind == ChangeKind::PutLeased { None } else { Some(0) };
+        KeyState { modified: self.rev(), created, version, lease }
+    }
+}
+
+impl KeyState {
+    /// The lease in the state that a put or a deletion has just replaced.
+    #[inline]
+    pub(crate) fn replaced_lease(&self) -> i64 {
+        self.lease.expect("the index has the lease of each key's last put")
     }
 }
 

@@ -4,9 +4,11 @@
 //! COMPLETE | change...                       the first change creates the key, or is a tombstone
 //! PARTIAL | created | version | change...    earlier puts of the key were compacted
 //! LONG | id                                  the history is in a table, where it can be searched
+//! LEASED | lease, i64 | one of the above     the last change is a put with this lease
 //! ```
 //!
-//! A change takes about five bytes (see [`Change::pack`]).
+//! A change takes about five bytes (see [`Change::pack`]). The lease lets a list of keys report it,
+//! and a write detach the key, without reading the record.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +20,7 @@ use crate::rev::LATEST_REVISION;
 const COMPLETE: u8 = 0;
 const PARTIAL: u8 = 1;
 const LONG: u8 = 2;
+const LEASED: u8 = 3;
 
 /// The maximum number of changes in a packed history. A lookup scans them linearly.
 const CHANGES_MAX: usize = 12;
@@ -47,6 +50,24 @@ impl Histories {
     /// The state of a key at main revision `at_rev`; `None` if it does not exist then.
     #[inline]
     pub(super) fn get(&self, packed: &[u8], at_rev: i64) -> Option<KeyState> {
+        match split_lease(packed) {
+            (0, _) => self.get_without_lease(packed, at_rev),
+            (lease, packed) => self.get_with_lease(packed, lease, at_rev),
+        }
+    }
+
+    #[inline(never)]
+    fn get_with_lease(&self, packed: &[u8], lease: i64, at_rev: i64) -> Option<KeyState> {
+        let last = self.get_without_lease(packed, LATEST_REVISION)?;
+        if last.modified.main <= at_rev {
+            Some(KeyState { lease: Some(lease), ..last })
+        } else {
+            self.get_without_lease(packed, at_rev)
+        }
+    }
+
+    #[inline]
+    fn get_without_lease(&self, packed: &[u8], at_rev: i64) -> Option<KeyState> {
         let (mut origin, changes) = match Packed::parse(packed) {
             Packed::Short(origin, changes) => (origin, changes),
             Packed::Long(id) => return self.long[&id].get(at_rev),
@@ -71,7 +92,7 @@ impl Histories {
         packed: &[u8],
         buffer: &'a mut KeyHistory,
     ) -> &'a KeyHistory {
-        match Packed::parse(packed) {
+        match Packed::parse(split_lease(packed).1) {
             Packed::Short(origin, changes) => {
                 buffer.refill(origin, changes);
                 buffer
@@ -81,7 +102,7 @@ impl Histories {
     }
 
     /// Adds the latest change to `packed`, which is empty for a new key. Writes the result to
-    /// `out`, and returns the state of the key that the change replaces.
+    /// `out`, without a lease, and returns the state of the key that the change replaces.
     pub(super) fn push(
         &mut self,
         packed: &[u8],
@@ -109,6 +130,7 @@ impl Histories {
 
     /// Adds a change after the put at revision `last`. A history that stays short is not unpacked.
     fn replace(&mut self, packed: &[u8], last: Rev, change: Change, out: &mut Vec<u8>) {
+        let (_, packed) = split_lease(packed);
         let stays_short = match Packed::parse(packed) {
             // A change takes at least two bytes, so most histories need not be counted.
             Packed::Short(_, changes) => {
@@ -133,10 +155,13 @@ impl Histories {
         on_removed: &mut impl FnMut(Rev),
         out: &mut Vec<u8>,
     ) -> Compacted {
-        self.change(packed, out, |history| history.compact(at_rev, on_removed))
+        let (lease, packed) = split_lease(packed);
+        let compacted = self.change(packed, out, |history| history.compact(at_rev, on_removed));
+        add_lease(out, lease);
+        compacted
     }
 
-    /// Unpacks a history, calls `change` with it, and packs it into `out`.
+    /// Unpacks a history that has no lease, calls `change` with it, and packs it into `out`.
     pub(super) fn change<T>(
         &mut self,
         packed: &[u8],
@@ -174,6 +199,28 @@ impl Histories {
     pub(super) fn long(&self) -> usize {
         self.long.len()
     }
+}
+
+/// Adds the lease of its last put to a packed history that has none. The lease 0 takes no space.
+#[inline]
+pub(super) fn add_lease(packed: &mut Vec<u8>, lease: i64) {
+    if lease != 0 {
+        let mut prefix = [LEASED; 1 + size_of::<i64>()];
+        prefix[1..].copy_from_slice(&lease.to_le_bytes());
+        packed.extend_from_slice(&prefix);
+        packed.rotate_right(prefix.len());
+    }
+}
+
+/// The lease of a packed history or 0, and the history without it.
+#[inline]
+fn split_lease(packed: &[u8]) -> (i64, &[u8]) {
+    if let [LEASED, rest @ ..] = packed
+        && let Some((lease, history)) = rest.split_first_chunk()
+    {
+        return (i64::from_le_bytes(*lease), history);
+    }
+    (0, packed)
 }
 
 /// Writes `history` to `out` unless it is too long; returns whether it did.

@@ -42,6 +42,18 @@ fn count(
     (keys, chunks)
 }
 
+/// The lease of the put at a revision. A third of the puts have none.
+fn lease_at(rev: Rev) -> i64 {
+    (rev.main % 3 - 1) * rev.main
+}
+
+/// The state that the index must have: with the lease, if it is the last one.
+fn state_of(history: &KeyHistory, at: i64) -> Option<KeyState> {
+    let state = history.get(at)?;
+    let is_last = history.get(i64::MAX) == Some(state);
+    Some(if is_last { KeyState { lease: Some(lease_at(state.modified)), ..state } } else { state })
+}
+
 #[derive(Default)]
 struct IndexWithModel {
     index: Index,
@@ -50,9 +62,11 @@ struct IndexWithModel {
 
 impl IndexWithModel {
     fn put(&mut self, key: Vec<u8>, rev: Rev) {
-        let replaced = self.index.put(&key, rev, true);
-        let change = Change::new(rev, ChangeKind::PutLeased);
-        assert_eq!(replaced, self.model.entry(key).or_default().push(change));
+        let replaced = self.index.put(&key, rev, lease_at(rev));
+        let kind = if lease_at(rev) == 0 { ChangeKind::Put } else { ChangeKind::PutLeased };
+        let history = self.model.entry(key).or_default();
+        assert_eq!(replaced, state_of(history, i64::MAX));
+        history.push(Change::new(rev, kind));
     }
 
     fn expected(&self, span: &Span<'_>, at: i64) -> Vec<(Vec<u8>, KeyState)> {
@@ -61,7 +75,7 @@ impl IndexWithModel {
             End::Before(end) => key.as_slice() < end,
             End::Unbounded => true,
         });
-        keys.filter_map(|(key, history)| Some((key.clone(), history.get(at)?))).collect()
+        keys.filter_map(|(key, history)| Some((key.clone(), state_of(history, at)?))).collect()
     }
 
     fn check(&self, span: &Span<'_>, at: i64) {
@@ -121,8 +135,10 @@ impl IndexWithModel {
     fn rebuild(&mut self) {
         let mut builder = Builder::default();
         for (key, old) in &self.model {
-            builder
-                .push(key, |new| new.refill(old.compacted_origin(), old.changes().iter().copied()));
+            builder.push(key, |new| {
+                new.refill(old.compacted_origin(), old.changes().iter().copied());
+                old.get(i64::MAX).map_or(0, |last| lease_at(last.modified))
+            });
         }
         self.index = builder.finish();
     }
@@ -214,7 +230,7 @@ fn a_key_of_32_bytes_takes_less_than_50_in_any_order() {
     let bytes_per_key = |key: fn(u64) -> String| {
         let mut index = Index::default();
         for number in 0..KEYS {
-            index.put(key(number).as_bytes(), Rev::first_of(1_000_000 + number as i64), false);
+            index.put(key(number).as_bytes(), Rev::first_of(1_000_000 + number as i64), 0);
         }
         index.tree.heap_bytes() as u64 / KEYS
     };

@@ -34,7 +34,7 @@ fn a_compaction_cannot_come_between_a_chunk_and_the_count_of_the_rest() {
     let reader = member.store.reader();
     let pinned = reader.pin();
     let first = RangeArgs { key: b"a", range_end: b"z", limit: 1, ..RangeArgs::default() };
-    let chunk = pinned.range_chunk_while(&first, |_| true, |_| ()).expect("a chunk");
+    let chunk = pinned.range_chunk_while(&first, None, |_| true, |_| ()).expect("a chunk");
     ["b", "d"].into_iter().for_each(|key| put(&mut member, key));
     let revision = member.store.revision();
     member.store.compact(&mut member.backend, revision).expect("the current revision");

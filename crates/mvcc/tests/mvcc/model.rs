@@ -126,11 +126,6 @@ impl Model {
             args.min_create_revision,
             args.max_create_revision,
         ];
-        let default_order = args.sort_order == SortOrder::None
-            || (args.sort_target, args.sort_order) == (SortTarget::Key, SortOrder::Ascend);
-        if bounds == [0; 4] && default_order {
-            records.truncate(limit.saturating_add(1));
-        }
         let [min_mod, max_mod, min_create, max_create] = bounds;
         records.retain(|record| max_mod == 0 || record.rev.main <= max_mod);
         records.retain(|record| min_mod == 0 || record.rev.main >= min_mod);
@@ -154,7 +149,6 @@ impl Model {
             let mut kv = record.kv();
             if args.keys_only {
                 kv.value = b"";
-                kv.lease = if args.sort_target == SortTarget::Value { kv.lease } else { 0 };
             }
             kv.encode_to_vec()
         };

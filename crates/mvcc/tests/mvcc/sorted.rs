@@ -9,6 +9,8 @@ use crate::harness::Member;
 use crate::model::{Model, Record};
 
 const KEYS: usize = 1200;
+const TARGETS: [SortTarget; 5] =
+    [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value];
 
 fn key(number: usize) -> Vec<u8> {
     format!("k{number:04}").into_bytes()
@@ -48,7 +50,8 @@ fn long_ranges_match_the_model_in_all_orders() {
     for round in 0..16 {
         write(&mut member, &mut model, |txn| {
             for seed in round * 100..(round + 1) * 100 {
-                txn.put(&key(seed * 523 % KEYS), &value(seed), 3, false).expect("a put");
+                txn.put(&key(seed * 523 % KEYS), &value(seed), seed as i64 % 3, false)
+                    .expect("a put");
             }
         });
         if round == 10 {
@@ -69,15 +72,8 @@ fn long_ranges_match_the_model_in_all_orders() {
         RangeArgs { key: b"k0100", range_end: b"k1100", min_mod_revision: 8, ..all },
         RangeArgs { revision: before_deletions, max_create_revision: 9, ..all },
     ];
-    let targets = [
-        SortTarget::Key,
-        SortTarget::Version,
-        SortTarget::Create,
-        SortTarget::Mod,
-        SortTarget::Value,
-    ];
     for range in ranges {
-        for sort_target in targets {
+        for sort_target in TARGETS {
             for sort_order in [SortOrder::None, SortOrder::Ascend, SortOrder::Descend] {
                 // 600 keys exist at the end.
                 for limit in [0, 1, 100, 256, 600] {
@@ -92,24 +88,41 @@ fn long_ranges_match_the_model_in_all_orders() {
 }
 
 #[test]
-fn a_chunk_is_sorted_within_itself() {
+fn the_chunks_of_a_stream_are_the_sorted_range() {
     let mut member = Member::open(MemDisk::new());
     let mut model = Model::new();
-    write(&mut member, &mut model, |txn| {
-        for number in 0..400 {
-            txn.put(&key(number), &value(number), 0, false).expect("a put");
-        }
-    });
-    for sort_target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
-        for sort_order in [SortOrder::None, SortOrder::Descend] {
-            let args = RangeArgs { key: b"k", sort_target, sort_order, ..RangeArgs::default() };
+    for round in 0..6 {
+        write(&mut member, &mut model, |txn| {
+            for seed in round * 100..(round + 1) * 100 {
+                txn.put(&key(seed * 523 % 400), &value(seed), seed as i64 % 3, false)
+                    .expect("a put");
+            }
+        });
+    }
+    let all = RangeArgs { key: b"k", range_end: b"l", revision: 6, ..RangeArgs::default() };
+    let reader = member.store.reader().pin();
+    for sort_target in TARGETS {
+        for (keys_only, limit, bytes_max) in [(false, 90, usize::MAX), (true, 0, 2000)] {
+            let args = RangeArgs { sort_target, keys_only, ..all };
             let mut records = Vec::new();
-            let first = RangeArgs { range_end: b"l", limit: 300, ..args };
-            let chunk =
-                member.store.reader().range_chunk(&first, |record| records.push(record.to_vec()));
-            assert_eq!(chunk.expect("a chunk").next, Some(key(300)));
-            let expected = model.range(&RangeArgs { range_end: &key(300), ..args });
-            assert!(expected == Some((300, false, records)), "{args:?}");
+            let mut next = None;
+            for _ in 0..400 {
+                let mut bytes = 0;
+                let fits = |len| {
+                    bytes += len;
+                    bytes <= bytes_max
+                };
+                let sink = |record: mvcc::Record<'_>| records.push(record.to_vec());
+                let part = RangeArgs { limit, ..args };
+                let chunk = reader.range_chunk_while(&part, next.as_deref(), fits, sink);
+                let chunk = chunk.expect("a chunk");
+                assert!(chunk.records < 400);
+                next = chunk.next;
+                if next.is_none() {
+                    break;
+                }
+            }
+            assert!(model.range(&args) == Some((400, false, records)), "{args:?}");
         }
     }
 }

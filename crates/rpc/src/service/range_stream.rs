@@ -52,16 +52,18 @@ struct Allowance {
     reservation: Option<RangeReservation>,
 }
 
-/// The part of the range that is not sent yet.
+/// The range, and how much of it has been sent.
 #[derive(Clone, Debug)]
 struct Cursor {
     key: Vec<u8>,
     range_end: Vec<u8>,
+    /// The first key of the next chunk; `None` before the first chunk.
+    next_key: Option<Vec<u8>>,
     /// The revision to read; 0 until the first chunk is read, unless the client has named one.
     revision: i64,
     keys_only: bool,
     count_only: bool,
-    /// The field by which each chunk is sorted.
+    /// The field by which the range is sorted, in ascending order.
     sort_target: SortTarget,
     /// The number of key-value pairs that may still be sent.
     remaining_kvs: usize,
@@ -95,7 +97,8 @@ pub(crate) fn start(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
     let range = RangeRequestRef::decode(request).map_err(unmarshal_error)?;
     reject_learner(reactor)?;
     check_range(&range)?;
-    // A sort target without an order is accepted, and sorts each chunk by itself.
+    // A sort target without an order is accepted.
+    // DIFF(etcd): etcd then sorts each chunk by itself, and leaves out or repeats keys.
     let is_sorted = range.sort_order == SortOrder::Descend as i32
         || (range.sort_order == SortOrder::Ascend as i32
             && range.sort_target != SortTarget::Key as i32);
@@ -125,6 +128,7 @@ pub(crate) fn serve(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
     let cursor = Cursor {
         key: range.key.to_vec(),
         range_end: range.range_end.to_vec(),
+        next_key: None,
         revision: range.revision,
         keys_only: range.keys_only,
         count_only: range.count_only,
@@ -190,7 +194,8 @@ impl RangeStream {
 
     /// The bytes that the stream holds of its request.
     pub(crate) fn request_bytes(&self) -> usize {
-        self.cursor.key.len() + self.cursor.range_end.len()
+        let Cursor { key, range_end, next_key, .. } = &self.cursor;
+        key.len() + range_end.len() + next_key.as_ref().map_or(0, Vec::len)
     }
 
     /// Returns the result of [`Cursor::read`] if the next chunk can be read at once.
@@ -273,7 +278,7 @@ impl Allowance {
 }
 
 impl Cursor {
-    /// The range of the next chunk.
+    /// The range, with the limit of the next chunk.
     fn args(&self) -> RangeArgs<'_> {
         RangeArgs {
             key: &self.key,
@@ -281,8 +286,6 @@ impl Cursor {
             limit: i64::try_from(self.kvs_per_chunk.min(self.remaining_kvs)).unwrap_or(i64::MAX),
             revision: self.revision,
             keys_only: self.keys_only,
-            // DIFF(etcd): in etcd, the next chunk begins after the key-value pair that is last by
-            // the sort order, so that key-value pairs are left out or sent twice.
             sort_target: self.sort_target,
             ..RangeArgs::default()
         }
@@ -300,7 +303,7 @@ impl Cursor {
         let mut frame = Frame::default();
         frame.start_message();
         if self.count_only {
-            let RangeResult { revision, count, .. } = self.count_remaining(&store)?;
+            let RangeResult { revision, count, .. } = self.count_all(&store)?;
             frame.number(COUNT_FIELD, count.cast_unsigned());
             return finish(frame, Some(ResponseHeader { revision, ..header }), None, None);
         }
@@ -320,7 +323,7 @@ impl Cursor {
         let mut kv_count = 0;
         let yielder = Yielder::default();
         let chunk = store
-            .range_chunk_while(&self.args(), fits, |kv| {
+            .range_chunk_while(&self.args(), self.next_key.as_deref(), fits, |kv| {
                 // The chunk may wait for the client, so it must not refer to the database file.
                 frame.record(KVS_FIELD, &if kv.is_in_file() { Record::Made(&kv) } else { kv });
                 kv_count += 1;
@@ -347,18 +350,19 @@ impl Cursor {
         self.count += chunk.records;
         self.remaining_kvs -= chunk.records.min(self.remaining_kvs);
         let more = chunk.next.is_some();
-        self.key = chunk.next.unwrap_or_default();
+        self.next_key = chunk.next;
         if more && self.remaining_kvs > 0 {
             return finish(frame, None, allowance.reservation, Some(self));
         }
-        let unsent_count = if more { self.count_remaining(&store)?.count } else { 0 };
+        let count =
+            if more { self.count_all(&store)?.count.cast_unsigned() } else { self.count as u64 };
         frame.number(MORE_FIELD, u64::from(more));
-        frame.number(COUNT_FIELD, self.count as u64 + unsent_count.cast_unsigned());
+        frame.number(COUNT_FIELD, count);
         finish(frame, Some(ResponseHeader { revision, ..header }), allowance.reservation, None)
     }
 
-    /// Counts the keys from `key` to the end of the range.
-    fn count_remaining(&self, store: &Pinned) -> Result<RangeResult> {
+    /// Counts the keys of the whole range.
+    fn count_all(&self, store: &Pinned) -> Result<RangeResult> {
         let args = RangeArgs { count_only: true, ..self.args() };
         store.range(&args, |_| ()).map_err(|error| store_error(&error))
     }

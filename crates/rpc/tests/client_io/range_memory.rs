@@ -73,15 +73,11 @@ async fn chunks_are_bounded_when_large_pairs_follow_small_ones() {
     }
     for sort_target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
         for (keys_only, limit) in [(false, 0), (true, 0), (false, 88), (true, 78)] {
-            let in_key_order = pb::RangeRequest { keys_only, limit, ..list() };
-            let request =
-                pb::RangeRequest { sort_target: sort_target as i32, ..in_key_order.clone() };
-            let (mut streamed, largest) = read_stream(open_stream(&client, &request).await).await;
+            let sort_target = sort_target as i32;
+            let request = pb::RangeRequest { sort_target, keys_only, limit, ..list() };
+            let (streamed, largest) = read_stream(open_stream(&client, &request).await).await;
             assert!(largest <= (2 << 20) + 100, "{largest} bytes for {request:?}");
-            if sort_target != SortTarget::Key {
-                streamed.kvs.sort_by(|a, b| a.key.cmp(&b.key));
-            }
-            assert!(streamed == client.call(RANGE, &in_key_order).await.ok(), "{request:?}");
+            assert!(streamed == client.call(RANGE, &request).await.ok(), "{request:?}");
         }
     }
 }

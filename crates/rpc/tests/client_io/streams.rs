@@ -389,14 +389,14 @@ async fn a_range_stream_equals_a_range() {
 }
 
 #[tokio::test]
-async fn a_target_without_an_order_sorts_each_chunk_of_a_range_stream() {
+async fn a_target_without_an_order_sorts_the_whole_range_stream() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..25 {
         put(&client, &format!("k{n:02}"), &format!("{}", 99 - n)).await;
     }
     let sort_target = pb::range_request::SortTarget::Value as i32;
     let by_value = pb::RangeRequest { sort_target, ..kv::range("k", "l") };
-    for (limit, keys_only) in [(0, false), (0, true), (8, false)] {
+    for (limit, keys_only) in [(0, false), (0, true), (8, false), (12, true)] {
         let request = pb::RangeRequest { limit, keys_only, ..by_value.clone() };
         let mut stream = client.open("/etcdserverpb.KV/RangeStream", &[]).await;
         stream.send(&request);
@@ -410,13 +410,9 @@ async fn a_target_without_an_order_sorts_each_chunk_of_a_range_stream() {
             chunks.push(keys.collect::<Vec<_>>());
             count = chunk.count;
         }
-        let descending = |from, to| (from..to).rev().map(|n| format!("k{n:02}")).collect();
-        let expected: Vec<Vec<_>> = if limit > 0 {
-            vec![descending(0, limit)]
-        } else {
-            vec![descending(0, 10), descending(10, 25)]
-        };
-        assert_eq!((chunks, count), (expected, 25), "{limit} {keys_only}");
+        let keys = (0..25).rev().take(if limit > 0 { limit as usize } else { 25 });
+        let expected: Vec<_> = keys.map(|n| format!("k{n:02}")).collect();
+        assert_eq!((chunks.concat(), count), (expected, 25), "{limit} {keys_only}");
     }
 }
 
