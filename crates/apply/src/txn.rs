@@ -302,7 +302,7 @@ fn evaluate_compare<V: View>(view: &V, compare: &pb::Compare) -> Result<bool, ap
     Ok(if has_keys { all_match } else { matches_missing_key() })
 }
 
-/// What a compare reads. The index has all but values and leases.
+/// What a compare reads. It needs no record, unless it is about values or leases.
 pub(crate) fn compare_args(compare: &pb::Compare) -> RangeArgs<'_> {
     let target = CompareTarget::try_from(compare.target);
     let keys_only = !matches!(target, Ok(CompareTarget::Value | CompareTarget::Lease));
@@ -585,12 +585,15 @@ pub fn is_read_only(request: &pb::TxnRequest) -> bool {
         .all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether all ranges of a read-only transaction are serializable, so that this member may serve
-/// them from its own state.
+/// Whether a transaction has ranges and all are serializable, so that this member may serve it from
+/// its own state.
+// DIFF(etcd): etcd serves a transaction without operations from its own state, so its compares can
+// see stale keys although the client has not asked for that.
 #[must_use]
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
-    request.success.iter().chain(&request.failure).all(|op| match &op.request {
-        Some(Request::RequestRange(range)) => range.serializable,
-        _ => false,
-    })
+    let mut ops = request.success.iter().chain(&request.failure).peekable();
+    ops.peek().is_some()
+        && ops.all(
+            |op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable),
+        )
 }

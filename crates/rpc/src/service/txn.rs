@@ -303,8 +303,6 @@ struct Intervals<'a> {
 impl<'a> Intervals<'a> {
     /// Collects the keys and ranges of a branch. It is an error if a key is put twice, or put and
     /// deleted.
-    ///
-    /// As in etcd, a key that one nested transaction puts may be deleted by a later one.
     fn of(branch: &'a [pb::RequestOp]) -> Result<Self> {
         let mut intervals = Self::default();
         for op in branch {
@@ -318,8 +316,8 @@ impl<'a> Intervals<'a> {
             // other operations put.
             let success = Self::of(&txn.success)?;
             let failure = Self::of(&txn.failure)?;
-            intervals.check_disjoint(&success.puts)?;
-            intervals.check_disjoint(&failure.puts)?;
+            intervals.check_disjoint(&success)?;
+            intervals.check_disjoint(&failure)?;
             intervals.puts.extend(success.puts);
             intervals.puts.extend(failure.puts);
             intervals.deletes.extend(success.deletes);
@@ -334,8 +332,11 @@ impl<'a> Intervals<'a> {
         Ok(intervals)
     }
 
-    fn check_disjoint(&self, puts: &BTreeSet<&'a [u8]>) -> Result<()> {
-        let overlaps = puts.iter().any(|key| self.puts.contains(key) || self.deletes.contains(key));
+    fn check_disjoint(&self, nested: &Self) -> Result<()> {
+        let is_taken = |key: &&[u8]| self.puts.contains(key) || self.deletes.contains(key);
+        // DIFF(etcd): etcd lets a nested transaction delete a key that an earlier one puts. A
+        // compaction at that revision then removes the put, which a watcher from there needs.
+        let overlaps = nested.puts.iter().any(is_taken) || nested.deletes.contains_any(&self.puts);
         if overlaps { Err(Error::DuplicateKey.into()) } else { Ok(()) }
     }
 }
@@ -406,6 +407,13 @@ impl<'a> DeletedRanges<'a> {
 
     fn contains(&self, key: &[u8]) -> bool {
         self.at_or_before(key).is_some_and(|range| range.end.is_none_or(|end| key < end))
+    }
+
+    fn contains_any(&self, keys: &BTreeSet<&'a [u8]>) -> bool {
+        self.ranges.iter().any(|(&start, end)| {
+            let first = keys.range(start..).next();
+            first.is_some_and(|&key| end.as_deref().is_none_or(|end| key < end))
+        })
     }
 }
 

@@ -182,8 +182,9 @@ async fn a_transaction_that_reads_makes_no_proposal() {
     read.serializable = true;
     txn.success = vec![op(Request::RequestRange(read))];
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
-    let _: pb::TxnResponse = client.call(TXN, &pb::TxnRequest::default()).await.ok();
     assert_eq!(member.mock.request_counts(), (0, 1));
+    let _: pb::TxnResponse = client.call(TXN, &pb::TxnRequest::default()).await.ok();
+    assert_eq!(member.mock.request_counts(), (0, 2));
 }
 
 #[tokio::test]
