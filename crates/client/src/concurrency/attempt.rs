@@ -1,7 +1,7 @@
 //! A session's attempts to acquire a lock or leadership, and the keys that represent them.
 //!
-//! All `Mutex` or `Election` values with the same session and name share one key, both while they
-//! wait and afterwards. So an attempt that fails deletes the key only if no other value uses it,
+//! All `Mutex` or `Election` values with the same session and name have the same key, so they take
+//! [turns](Turn) with it. An attempt that fails deletes the key only if no other value wants it,
 //! and an attempt that begins during the deletion waits for its end
 //! ([`PendingChanges`](crate::pending_changes::PendingChanges)). Otherwise the second attempt would
 //! rely on a key that the first is about to delete, and two sessions could have the lock.
@@ -13,6 +13,7 @@ use std::time::Duration;
 use api::etcdserverpb::response_op::Response;
 use bytes::Bytes;
 use tokio::runtime::Handle;
+use tokio::sync::OwnedMutexGuard;
 use tracing::debug;
 
 use super::key::retry_transient;
@@ -38,7 +39,7 @@ pub(super) struct SessionKeys {
 }
 
 /// How the values of this client use a key.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct KeyUsage {
     /// The number of attempts in progress.
     attempts: usize,
@@ -49,7 +50,14 @@ struct KeyUsage {
     /// The revision of the key with which an attempt has succeeded, until it is released;
     /// otherwise 0.
     held_revision: i64,
+    /// The queue of the values that wait for their [`Turn`].
+    turns: Arc<tokio::sync::Mutex<()>>,
 }
+
+/// The right of one value to use its session's key, from the start of its attempt until it releases
+/// the key or is dropped.
+// DIFF(etcd): in clientv3, all values with the same session and name win together.
+pub(super) type Turn = Arc<OwnedMutexGuard<()>>;
 
 impl SessionKeysByLease {
     /// Returns the keys of all sessions with this lease.
@@ -77,12 +85,13 @@ impl Drop for SessionKeys {
 
 impl SessionKeys {
     /// Records that a value holds the key that was created at this revision, without an attempt of
-    /// its own.
-    pub(super) fn hold(&self, client: &Client, key: &[u8], create_revision: i64) {
+    /// its own. Returns the turn, unless another value has it.
+    pub(super) fn hold(&self, client: &Client, key: &[u8], create_revision: i64) -> Option<Turn> {
         // An older key of this name is gone, and must not displace the one that is held.
         self.update(&full_key(client, key), |usage| {
             usage.held_revision = usage.held_revision.max(create_revision);
-        });
+            Arc::clone(&usage.turns).try_lock_owned().ok().map(Arc::new)
+        })
     }
 
     /// Whether the key that was created at this revision is held, and no value has released it.
@@ -96,13 +105,14 @@ impl SessionKeys {
         self.usage_by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update(&self, full_key: &Bytes, change: impl FnOnce(&mut KeyUsage)) {
+    fn update<T>(&self, full_key: &Bytes, change: impl FnOnce(&mut KeyUsage) -> T) -> T {
         let mut usage_by_key = self.usage_by_key();
         let usage = usage_by_key.entry(full_key.clone()).or_default();
-        change(usage);
+        let result = change(usage);
         if usage.attempts == 0 && usage.held_revision == 0 {
             usage_by_key.remove(full_key);
         }
+        result
     }
 }
 
@@ -163,6 +173,24 @@ impl Attempt {
 
     pub(super) fn key(&self) -> &Bytes {
         &self.key
+    }
+
+    /// Waits for the other values of the session that want this key. `own` is the turn of the
+    /// attempt's value, if it has one.
+    pub(super) async fn turn(&self, own: Option<&Turn>) -> Turn {
+        match own {
+            Some(turn) => Arc::clone(turn),
+            None => Arc::new(self.turns().lock_owned().await),
+        }
+    }
+
+    /// Like [`Attempt::turn`], but returns `None` instead of waiting.
+    pub(super) fn try_turn(&self, own: Option<&Turn>) -> Option<Turn> {
+        own.cloned().or_else(|| self.turns().try_lock_owned().ok().map(Arc::new))
+    }
+
+    fn turns(&self) -> Arc<tokio::sync::Mutex<()>> {
+        self.keys.update(&self.full_key, |usage| Arc::clone(&usage.turns))
     }
 
     /// Creates the key with this value, unless it exists. `prefix` is that of all keys in the

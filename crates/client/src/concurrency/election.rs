@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 
 use super::Session;
-use super::attempt::Enqueued;
+use super::attempt::{Enqueued, Turn};
 use super::key::{CreatedKey, lease_name, wait_event};
 use super::session::wait_for_predecessors;
 use crate::client::Client;
@@ -21,9 +21,9 @@ use crate::{ResponseHeader, SortTarget};
 
 /// A candidate in an election. The candidate with the oldest key leads.
 ///
-/// The candidate is the session. Its key is `<prefix>/<lease in hexadecimal>`, and the value of the
-/// key is what it proclaims. So several values of this type with the same session and name lead
-/// together, and [`Election::resign`] of one of them ends the leadership of all.
+/// The key of a candidate is `<prefix>/<lease in hexadecimal>`, and its value is what the candidate
+/// proclaims. Of several values of this type with the same session and name, only one leads: the
+/// session lets one at a time use the key.
 ///
 /// ```
 /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -42,6 +42,8 @@ pub struct Election {
     prefix: String,
     /// The key with which this candidate has won. [`Election::lead`] says whether it still leads.
     leader_key: Option<CreatedKey>,
+    /// Keeps the session's other values waiting while this one leads.
+    turn: Option<Turn>,
     header: ResponseHeader,
 }
 
@@ -50,7 +52,13 @@ impl Election {
     #[must_use]
     pub fn new(session: &Session, prefix: &str) -> Self {
         let header = ResponseHeader::default();
-        Self { session: session.clone(), prefix: format!("{prefix}/"), leader_key: None, header }
+        Self {
+            session: session.clone(),
+            prefix: format!("{prefix}/"),
+            leader_key: None,
+            turn: None,
+            header,
+        }
     }
 
     /// Continues the leadership that another process has gained with the same lease. `key` and
@@ -58,9 +66,9 @@ impl Election {
     #[must_use]
     pub fn resume(session: &Session, prefix: &str, key: impl Into<Vec<u8>>, revision: i64) -> Self {
         let key = Bytes::from(key.into());
-        session.keys().hold(session.client(), &key, revision);
+        let turn = session.keys().hold(session.client(), &key, revision);
         let leader_key = Some(CreatedKey { key, create_revision: revision });
-        Self { leader_key, ..Self::new(session, prefix) }
+        Self { leader_key, turn, ..Self::new(session, prefix) }
     }
 
     /// Becomes a candidate with this value, and waits until it leads, as long as the session lives.
@@ -78,6 +86,7 @@ impl Election {
         let value: Vec<u8> = value.into();
         let name = lease_name(self.session.lease());
         let attempt = self.session.attempt(format!("{}{name}", self.prefix).into());
+        let turn = self.session.turn(&attempt, self.turn.as_ref()).await?;
         let Enqueued { header, create_revision, is_first, .. } = loop {
             let enqueued = attempt.enqueue_key(value.clone(), &self.prefix).await?;
             let Some(kv) = &enqueued.existing else { break enqueued };
@@ -93,6 +102,7 @@ impl Election {
             .is_some_and(|created| created.create_revision != create_revision)
         {
             self.leader_key = None;
+            self.turn = None;
         }
         if !is_first {
             wait_for_predecessors(&self.session, &self.prefix, &attempt, create_revision).await?;
@@ -100,6 +110,7 @@ impl Election {
         let key = attempt.key().clone();
         self.session.hold(attempt, create_revision)?;
         self.leader_key = Some(CreatedKey { key, create_revision });
+        self.turn = Some(turn);
         self.header = header;
         Ok(())
     }
@@ -125,6 +136,7 @@ impl Election {
         let response = self.put(key, *create_revision, &value.into()).await?;
         if !response.succeeded {
             self.leader_key = None;
+            self.turn = None;
             return Err(Error::ElectionNotLeader);
         }
         self.header = response.header.unwrap_or_default();
@@ -143,6 +155,8 @@ impl Election {
         let Some(CreatedKey { key, create_revision }) = self.leader_key.take() else {
             return Ok(());
         };
+        // The turn ends only after the release has begun, for which the next value then waits.
+        let _turn = self.turn.take();
         let response = self.session.attempt(key).release(create_revision).await?;
         self.header = response.header.unwrap_or_default();
         Ok(())

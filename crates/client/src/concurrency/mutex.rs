@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Session;
-use super::attempt::{Attempt, Enqueued};
+use super::attempt::{Attempt, Enqueued, Turn};
 use super::key::lease_name;
 use super::session::wait_for_predecessors;
 use crate::ResponseHeader;
@@ -12,9 +12,9 @@ use crate::op::{Compare, Comparison};
 
 /// A distributed mutex. Sessions acquire it in FIFO order.
 ///
-/// The holder of the lock is the session. Its key is `<prefix>/<lease in hexadecimal>`. So several
-/// values of this type with the same session and name have the lock together, and [`Mutex::unlock`]
-/// of one of them releases it for all. Tasks that must exclude each other need a session each.
+/// The key of the holder is `<prefix>/<lease in hexadecimal>`. Several values of this type with the
+/// same session and name exclude each other, too: the session lets one at a time use the key. If
+/// the holder is dropped, the session keeps the lock, and its next value takes it over.
 ///
 /// When a session ends, it loses the lock at once, before the application can notice. A transaction
 /// that needs the lock should therefore have the condition [`Mutex::is_owner`].
@@ -37,6 +37,8 @@ pub struct Mutex {
     key: Bytes,
     /// The revision at which the key was created; 0 while the lock is not held.
     create_revision: i64,
+    /// Keeps the session's other values waiting while the lock is held.
+    turn: Option<Turn>,
     header: ResponseHeader,
 }
 
@@ -47,7 +49,7 @@ impl Mutex {
         let prefix = format!("{prefix}/");
         let key = Bytes::from(format!("{prefix}{}", lease_name(session.lease())));
         let header = ResponseHeader::default();
-        Self { session: session.clone(), prefix, key, create_revision: 0, header }
+        Self { session: session.clone(), prefix, key, create_revision: 0, turn: None, header }
     }
 
     /// Acquires the lock. Waits for it as long as the session lives: the place in the queue is kept
@@ -60,6 +62,7 @@ impl Mutex {
     /// [`Error::SessionExpired`] if the session ends; another error if the first call fails.
     pub async fn lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
+        let turn = self.session.turn(&attempt, self.turn.as_ref()).await?;
         let Enqueued { mut header, create_revision, is_first, .. } =
             self.enqueue_key(&attempt).await?;
         if !is_first {
@@ -70,19 +73,22 @@ impl Mutex {
         }
         self.session.hold(attempt, create_revision)?;
         self.create_revision = create_revision;
+        self.turn = Some(turn);
         self.header = header;
         Ok(())
     }
 
-    /// Acquires the lock if no other session has it.
+    /// Acquires the lock if no other session or value has it.
     ///
     /// The future can be dropped, as that of [`Mutex::lock`].
     ///
     /// # Errors
-    /// [`Error::Locked`] if another session has the lock, [`Error::SessionExpired`] if this session
-    /// is done; another error if a request fails.
+    /// [`Error::Locked`] if another session has the lock, or another value of this session has it
+    /// or waits for it; [`Error::SessionExpired`] if this session is done; another error if a
+    /// request fails.
     pub async fn try_lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
+        let turn = attempt.try_turn(self.turn.as_ref()).ok_or(Error::Locked)?;
         let Enqueued { header, create_revision, is_first, .. } = self.enqueue_key(&attempt).await?;
         if !is_first {
             attempt.leave().await;
@@ -90,6 +96,7 @@ impl Mutex {
         }
         self.session.hold(attempt, create_revision)?;
         self.create_revision = create_revision;
+        self.turn = Some(turn);
         self.header = header;
         Ok(())
     }
@@ -100,6 +107,7 @@ impl Mutex {
         if self.create_revision != enqueued.create_revision {
             // The key has been recreated, so this value has lost the lock that it held.
             self.create_revision = 0;
+            self.turn = None;
         }
         Ok(enqueued)
     }
@@ -117,6 +125,8 @@ impl Mutex {
         if self.create_revision == 0 {
             return Err(Error::LockReleased);
         }
+        // The turn ends only after the release has begun, for which the next value then waits.
+        let _turn = self.turn.take();
         self.session.attempt(self.key.clone()).release(self.create_revision).await?;
         self.create_revision = 0;
         Ok(())

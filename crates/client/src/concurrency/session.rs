@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::attempt::{Attempt, SessionKeys};
+use super::attempt::{Attempt, SessionKeys, Turn};
 use super::key::{unique_key, wait_deletes};
 use crate::GetResponse;
 use crate::client::Client;
@@ -164,6 +164,11 @@ impl Session {
     /// Begins an attempt to get something, such as a lock, with this key.
     pub(super) fn attempt(&self, key: Bytes) -> Attempt {
         Attempt::new(&self.client, &self.keys, self.ttl, key)
+    }
+
+    /// Waits for [`Attempt::turn`] as long as the session lives.
+    pub(super) async fn turn(&self, attempt: &Attempt, own: Option<&Turn>) -> Result<Turn> {
+        self.while_alive(async { Ok(attempt.turn(own).await) }).await
     }
 
     /// Begins an attempt with a key below the prefix that no other attempt uses. Also returns the

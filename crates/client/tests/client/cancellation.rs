@@ -141,19 +141,20 @@ fn an_attempt_that_is_cancelled_takes_nothing_from_others_of_its_session() {
 }
 
 #[test]
-fn a_lock_that_is_released_twice_is_released_once() {
+fn locks_of_one_session_exclude_each_other() {
     with_member(async |client| {
         let session = session(&client).await;
         let mut one = Mutex::new(&session, "lock");
         let mut two = Mutex::new(&session, "lock");
         one.lock().await.expect("lock");
-        two.lock().await.expect("the session has it");
-        one.unlock().await.expect("unlock");
+        assert!(matches!(two.try_lock().await, Err(Error::Locked)));
+        assert!(poll_at_most(1024, two.lock()).await.is_none());
+        let (locked, unlocked) = tokio::join!(two.lock(), one.unlock());
+        locked.expect("lock");
+        unlocked.expect("unlock");
         assert!(matches!(one.unlock().await, Err(Error::LockReleased)));
-        one.lock().await.expect("lock");
-        // This value only knows the earlier lock, which is already released.
-        two.unlock().await.expect("nothing to do");
-        assert!(client.txn().when(one.is_owner()).await.expect("txn").succeeded);
+        assert!(!client.txn().when(one.is_owner()).await.expect("txn").succeeded);
+        assert!(client.txn().when(two.is_owner()).await.expect("txn").succeeded);
     });
 }
 

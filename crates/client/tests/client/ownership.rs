@@ -87,21 +87,23 @@ fn a_session_that_is_done_acquires_nothing_although_its_lease_lives() {
 }
 
 #[test]
-fn elections_of_one_session_lead_and_resign_together() {
+fn elections_of_one_session_lead_one_after_the_other() {
     with_member(async |client| {
         let session = session(&client.with_namespace("app/")).await;
         let mut one = Election::new(&session, "lead");
         let mut two = Election::new(&session, "lead");
         one.campaign("v").await.expect("campaign");
-        two.campaign("v").await.expect("campaign");
         let (key, revision) = one.lead().expect("it leads");
         let key = key.clone();
-        assert_eq!(two.lead(), Some((&key, revision)));
-        two.resign().await.expect("resign");
-        assert_eq!(one.lead(), None);
+        let (led, resigned) = tokio::join!(two.campaign("v"), async {
+            one.proclaim("still").await?;
+            one.resign().await
+        });
+        led.expect("campaign");
+        resigned.expect("resign");
+        assert!(two.lead().is_some_and(|(_, created)| created > revision));
 
         // A value of the old leadership neither shares the new one nor ends it.
-        two.campaign("v").await.expect("campaign");
         assert_eq!(one.lead(), None);
         assert_eq!(Election::resume(&session, "lead", key, revision).lead(), None);
         one.resign().await.expect("nothing to do");
