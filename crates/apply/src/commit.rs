@@ -33,16 +33,16 @@ pub(crate) struct CommitWaiters {
     defrag_queue: DefragQueue,
     /// Requests to respond to after the compaction to a revision has removed its last record.
     physical_compactions: VecDeque<PhysicalCompaction>,
-    /// Requests to respond to once the compaction's deletions are durable.
-    compaction_waiters: Vec<Waiter>,
+    /// The entries of the requests to respond to once the compaction's deletions are durable.
+    compaction_waiters: Vec<(Bytes, BatchState)>,
     pending_compactions: usize,
     consecutive_compactions: u64,
 }
 
 /// A request for a physical compaction.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct PhysicalCompaction {
-    request_id: u64,
+    entry: Bytes,
     revision: i64,
 }
 
@@ -124,8 +124,8 @@ impl CommitWaiters {
         self.defrag_queue.is_waiting_for_compaction()
     }
 
-    pub(crate) fn wait_for_compaction(&mut self, id: u64, revision: i64) {
-        self.physical_compactions.push_back(PhysicalCompaction { request_id: id, revision });
+    pub(crate) fn wait_for_compaction(&mut self, entry: Bytes, revision: i64) {
+        self.physical_compactions.push_back(PhysicalCompaction { entry, revision });
     }
 
     /// A newer snapshot replaces one that is still waiting.
@@ -161,18 +161,20 @@ impl CommitWaiters {
                 let waiters = self
                     .physical_compactions
                     .drain(..)
-                    .map(|compaction| Waiter::new(compaction.request_id));
+                    .map(|compaction| (compaction.entry, BatchState::Open));
                 self.compaction_waiters.extend(waiters);
                 self.defrag_queue.handle_compaction(None);
             }
             CompactionProgress::Finished { revision, .. } => {
                 self.pending_compactions = self.pending_compactions.saturating_sub(1).max(1);
                 self.consecutive_compactions += 1;
-                while let Some(&compaction) = self.physical_compactions.front()
-                    && compaction.revision <= revision
+                while self
+                    .physical_compactions
+                    .front()
+                    .is_some_and(|next| next.revision <= revision)
+                    && let Some(compaction) = self.physical_compactions.pop_front()
                 {
-                    self.physical_compactions.pop_front();
-                    self.compaction_waiters.push(Waiter::new(compaction.request_id));
+                    self.compaction_waiters.push((compaction.entry, BatchState::Open));
                 }
                 self.defrag_queue.handle_compaction(Some(revision));
             }
@@ -185,7 +187,8 @@ impl CommitWaiters {
         self.snapshot.as_ref().is_some_and(|snapshot| {
             let index = snapshot.metadata.index;
             index > self.durable_index && self.frozen_index.is_none_or(|frozen| index > frozen)
-        }) || self.view_waiters.iter().chain(&self.compaction_waiters).any(is_open)
+        }) || self.view_waiters.iter().any(is_open)
+            || self.compaction_waiters.iter().any(|(_, stage)| *stage == BatchState::Open)
             || self.snapshot_transfers.iter().any(|(_, stage)| *stage == BatchState::Open)
             || self.defrag_queue.is_waiting_for_batch()
     }
@@ -248,11 +251,10 @@ impl CommitWaiters {
         for token in self.defrag_queue.abandon() {
             out.answers.push((token, Answer::Defragmented(Err(DISK_FULL.to_owned()))));
         }
-        let compacted = self.compaction_waiters.drain(..).map(|waiter| waiter.token);
-        let compacting =
-            self.physical_compactions.drain(..).map(|compaction| compaction.request_id);
-        for id in compacted.chain(compacting) {
-            out.replies.push(Reply::new(id, Err(api::Error::NoSpace)));
+        let compacted = self.compaction_waiters.drain(..).map(|(entry, _)| entry);
+        let compacting = self.physical_compactions.drain(..).map(|compaction| compaction.entry);
+        for entry in compacted.chain(compacting) {
+            out.replies.push(Reply::deferred(entry, Err(api::Error::NoSpace)));
         }
     }
 
@@ -293,8 +295,8 @@ impl CommitWaiters {
     }
 
     fn advance_stage(&mut self, from: BatchState, to: BatchState) {
-        let waiter = self.view_waiters.iter_mut().chain(&mut self.compaction_waiters);
-        let stages = waiter.map(|waiter| &mut waiter.stage);
+        let stages = self.view_waiters.iter_mut().map(|waiter| &mut waiter.stage);
+        let stages = stages.chain(self.compaction_waiters.iter_mut().map(|(_, stage)| stage));
         for stage in stages.chain(self.snapshot_transfers.iter_mut().map(|(_, stage)| stage)) {
             if *stage == from {
                 *stage = to;
@@ -353,10 +355,12 @@ impl CommitWaiters {
             message.snapshot = Some(Box::new(Snapshot { data: data(), metadata }));
             out.snapshots.push((message, view));
         }
-        for waiter in self.compaction_waiters.extract_if(.., is_durable) {
+        for (entry, _) in
+            self.compaction_waiters.extract_if(.., |(_, stage)| *stage == BatchState::Durable)
+        {
             let revision = view().revision;
             let result = Ok(Outcome::Compact { revision });
-            out.replies.push(Reply::new(waiter.token, result));
+            out.replies.push(Reply::deferred(entry, result));
         }
     }
 }

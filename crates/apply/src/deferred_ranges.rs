@@ -35,6 +35,12 @@ impl UnfinishedReply {
         self.reply.id
     }
 
+    /// The data of the request's entry.
+    #[must_use]
+    pub fn entry(&self) -> &bytes::Bytes {
+        &self.reply.entry
+    }
+
     /// The reply without its ranges, for a client that no longer waits.
     #[must_use]
     pub fn abandon(self) -> Reply {

@@ -38,8 +38,8 @@ const COST_PER_KEY: Duration = Duration::from_nanos(300);
 #[derive(Debug)]
 pub(crate) struct PendingDeletion {
     tombstones: mvcc::Deletion,
-    /// The ID of the request, if this member responds to it.
-    reply_to: Option<u64>,
+    /// The entry of the request, if this member responds to it.
+    reply_to: Option<Bytes>,
     kind: DeletionKind,
     /// The `prev_kv` pairs that the client requested, or the keys of the revoked lease.
     reply_items: Vec<Bytes>,
@@ -88,10 +88,10 @@ impl Applier {
             .is_some_and(|keys| self.lessor.table().attached(id) > keys.get())
     }
 
-    /// Begins the deletion of a range. `reply_to` is the ID of its request, if a client awaits it.
+    /// Begins the deletion of a range. `reply_to` is its entry, if a client awaits the reply.
     pub(crate) fn start_range_deletion(
         &mut self,
-        reply_to: Option<u64>,
+        reply_to: Option<&Bytes>,
         delete: &DeleteRangeRequestRef<'_>,
         kind: DeletionKind,
     ) {
@@ -107,7 +107,7 @@ impl Applier {
 
     pub(crate) fn start_deletion(
         &mut self,
-        reply_to: Option<u64>,
+        reply_to: Option<&Bytes>,
         tombstones: mvcc::Deletion,
         kind: DeletionKind,
     ) {
@@ -116,7 +116,7 @@ impl Applier {
         let later_events = Vec::new();
         let deletion = PendingDeletion {
             tombstones,
-            reply_to,
+            reply_to: reply_to.cloned(),
             kind,
             reply_items,
             later_events,
@@ -241,7 +241,7 @@ impl Applier {
         let deleted = batch.events.len() as i64;
         self.emit_events(batch, out);
         out.events.extend(later_events);
-        let Some(id) = reply_to else { return };
+        let Some(entry) = reply_to else { return };
         let delete = |prev_kvs| DeleteOutcome { revision, deleted, prev_kvs };
         let (outcome, side_effect) = match kind {
             DeletionKind::DeleteRange => (Outcome::DeleteRange(delete(reply_items)), None),
@@ -255,6 +255,6 @@ impl Applier {
             }
         };
         let took = COST_PER_KEY * u32::try_from(deleted).unwrap_or(u32::MAX);
-        out.replies.push(Reply { id, result: Ok(outcome), side_effect, took });
+        out.replies.push(Reply { side_effect, took, ..Reply::deferred(entry, Ok(outcome)) });
     }
 }

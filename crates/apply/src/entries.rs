@@ -95,7 +95,7 @@ impl Applier {
                     && self.is_local(id)
                     && !is_replayed
                 {
-                    let reply = Reply { side_effect, ..Reply::new(id, result) };
+                    let reply = Reply { side_effect, ..Reply::new(id, entry.data.clone(), result) };
                     match self.deferred_ranges.take() {
                         None => out.replies.push(reply),
                         Some(scans) => {
@@ -146,7 +146,8 @@ impl Applier {
         }
     }
 
-    /// Whether this member has proposed the request with this ID.
+    /// Whether this member may have proposed the request with this ID. Whoever takes the reply
+    /// makes sure by its [entry](Reply::entry).
     pub(crate) fn is_local(&self, id: u64) -> bool {
         // As in etcd, the high 16 bits of a request ID are the low 16 bits of the member ID.
         const MEMBER_PREFIX_SHIFT: u32 = 48;
@@ -199,7 +200,7 @@ impl Applier {
         if self.is_local(change.id) {
             let revision = self.store.revision();
             let result = result.map(|()| Outcome::Done { revision }).map_err(membership_error);
-            out.replies.push(Reply::new(change.id, result));
+            out.replies.push(Reply::new(change.id, entry.data.clone(), result));
         }
     }
 }

@@ -73,11 +73,10 @@ impl Applier {
             Ok(()) => self.check_permissions(request, op, &txns)?,
             rejected => rejected,
         };
+        let reply_to = is_awaited.then_some(source);
         let result = match permitted {
-            Ok(()) if matches!(op, OpRef::Txn(_)) => {
-                self.txn(request.id, &txns, is_awaited, out).transpose()
-            }
-            Ok(()) => self.dispatch(request.id, op, is_awaited, out)?,
+            Ok(()) if matches!(op, OpRef::Txn(_)) => self.txn(&txns, reply_to, out).transpose(),
+            Ok(()) => self.dispatch(request.id, op, reply_to, out)?,
             Err(err) => Some(Err(err)),
         };
         let succeeded = !matches!(result, Some(Err(err)) if err != api::Error::Compacted);
@@ -85,29 +84,32 @@ impl Applier {
         Ok(result)
     }
 
+    /// `reply_to` is the data of the request's entry, if a client awaits its reply.
     fn dispatch(
         &mut self,
         id: u64,
         op: OpRef<'_>,
-        is_awaited: bool,
+        reply_to: Option<&Bytes>,
         out: &mut Output,
     ) -> Result<Option<ApplyResult>, DecodeFailure> {
         Ok(Some(match op {
-            OpRef::Put(message) => self.put(&PutRequestRef::decode(message)?, is_awaited, out),
+            OpRef::Put(message) => {
+                self.put(&PutRequestRef::decode(message)?, reply_to.is_some(), out)
+            }
             OpRef::DeleteRange(message) => {
                 let delete = DeleteRangeRequestRef::decode(message)?;
-                return Ok(self.delete_range(id, &delete, is_awaited, out));
+                return Ok(self.delete_range(&delete, reply_to, out));
             }
             OpRef::Compaction(message) => {
                 let compaction = pb::CompactionRequest::decode(message)?;
-                return Ok(self.apply_compaction(id, &compaction, is_awaited));
+                return Ok(self.apply_compaction(&compaction, reply_to));
             }
             OpRef::LeaseGrant(message) => {
                 self.lease_grant(&pb::LeaseGrantRequest::decode(message)?, out)
             }
             OpRef::LeaseRevoke(message) => {
                 let lease = pb::LeaseRevokeRequest::decode(message)?.id;
-                let result = self.lease_revoke(is_awaited.then_some(id), lease, out);
+                let result = self.lease_revoke(reply_to, lease, out);
                 self.stats.leases_expired +=
                     u64::from(result.is_ok() && self.is_internal_request(id));
                 return Ok(result.transpose());
@@ -159,14 +161,13 @@ impl Applier {
     /// are committed to the backend.
     fn apply_compaction(
         &mut self,
-        id: u64,
         request: &pb::CompactionRequest,
-        is_awaited: bool,
+        reply_to: Option<&Bytes>,
     ) -> Option<ApplyResult> {
         match self.compact(request.revision) {
             Ok(()) if request.physical => {
-                if is_awaited {
-                    self.commit_waiters.wait_for_compaction(id, request.revision);
+                if let Some(entry) = reply_to {
+                    self.commit_waiters.wait_for_compaction(entry.clone(), request.revision);
                 }
                 None
             }
@@ -295,23 +296,25 @@ impl Applier {
             self.emit_events(batch, out);
         }
         let outcome = Outcome::Put(result?);
-        if fits_quota { Ok(outcome) } else { Err(self.handle_over_quota(outcome, out)) }
+        if !fits_quota {
+            self.handle_over_quota(out);
+        }
+        Ok(outcome)
     }
 
     fn delete_range(
         &mut self,
-        id: u64,
         request: &DeleteRangeRequestRef<'_>,
-        is_awaited: bool,
+        reply_to: Option<&Bytes>,
         out: &mut Output,
     ) -> Option<ApplyResult> {
         self.stats.count(&Operations::default().delete(request));
         if self.is_large_delete(request) {
-            self.start_range_deletion(is_awaited.then_some(id), request, DeletionKind::DeleteRange);
+            self.start_range_deletion(reply_to, request, DeletionKind::DeleteRange);
             return None;
         }
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
-        let outcome = kv::delete_range(&mut txn, &mut self.lessor, request, is_awaited);
+        let outcome = kv::delete_range(&mut txn, &mut self.lessor, request, reply_to.is_some());
         if let Some(batch) = txn.finish() {
             self.emit_events(batch, out);
         }
@@ -320,11 +323,11 @@ impl Applier {
 
     fn txn(
         &mut self,
-        id: u64,
         txns: &[CommittedTxn<'_>],
-        is_awaited: bool,
+        reply_to: Option<&Bytes>,
         out: &mut Output,
     ) -> MaybeDeferred {
+        let is_awaited = reply_to.is_some();
         let fits_quota = self.fits_quota(quota::committed_txn_cost(txns));
         let compact_revision = self.store.compact_revision();
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
@@ -356,11 +359,7 @@ impl Applier {
         {
             drop(txn);
             if self.is_large_delete(delete) {
-                self.start_range_deletion(
-                    is_awaited.then_some(id),
-                    delete,
-                    DeletionKind::Txn { succeeded },
-                );
+                self.start_range_deletion(reply_to, delete, DeletionKind::Txn { succeeded });
                 return Ok(None);
             }
             txn = self.store.begin(&mut self.backend, self.want_prev.get());
@@ -383,7 +382,7 @@ impl Applier {
         }
         let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, responses });
         if !fits_quota {
-            return Err(self.handle_over_quota(outcome, out));
+            self.handle_over_quota(out);
         }
         match ranges {
             Some(Ranges { error: Some(error), .. }) => return Err(error),
@@ -413,12 +412,19 @@ impl Applier {
         self.stats.leases_granted += 1;
         self.record_tables_change();
         out.granted_ttls.push(ttl);
-        let outcome = Outcome::LeaseGrant { revision: self.store.revision(), id: request.id, ttl };
-        if fits_quota { Ok(outcome) } else { Err(self.handle_over_quota(outcome, out)) }
+        if !fits_quota {
+            self.handle_over_quota(out);
+        }
+        Ok(Outcome::LeaseGrant { revision: self.store.revision(), id: request.id, ttl })
     }
 
     /// Deletes the lease and its keys. The keys are deleted in sorted order, at one revision.
-    fn lease_revoke(&mut self, reply_to: Option<u64>, id: i64, out: &mut Output) -> MaybeDeferred {
+    fn lease_revoke(
+        &mut self,
+        reply_to: Option<&Bytes>,
+        id: i64,
+        out: &mut Output,
+    ) -> MaybeDeferred {
         let is_large = self.is_large_lease(id);
         let keys =
             self.lessor.revoke(&mut self.backend, id).map_err(|_| api::Error::LeaseNotFound)?;
@@ -503,16 +509,15 @@ impl Applier {
     }
 
     /// Raises an alarm for a request that exceeded the quota. The request was applied, because the
-    /// other members apply it too, but its client gets an error, and the alarm rejects further
+    /// other members apply it too, so its client gets the result. The alarm rejects further
     /// requests.
+    // DIFF(etcd): etcd tells the client that the space is exceeded, as for a rejected request.
     #[cold]
-    fn handle_over_quota(&mut self, outcome: Outcome, out: &mut Output) -> api::Error {
-        self.side_effect = Some(Box::new(SideEffect::OverQuota(outcome)));
+    fn handle_over_quota(&mut self, out: &mut Output) {
         if !self.defer_alarm() {
             let action = pb::alarm_request::AlarmAction::Activate;
             self.propose_no_space(action, self.options.member_id, out);
         }
-        api::Error::NoSpace
     }
 }
 

@@ -211,6 +211,9 @@ pub struct Skipped {
 pub struct Reply {
     /// The request ID from the entry's header.
     pub id: u64,
+    /// The data of the entry. Another member or an earlier process may have used the same ID, so
+    /// the reply belongs only to a proposal with these bytes.
+    pub entry: Bytes,
     /// The result of the request, or why it was rejected.
     pub result: Result<Outcome, api::Error>,
     /// What the request has changed that `result` does not show.
@@ -223,17 +226,21 @@ pub struct Reply {
 impl Reply {
     /// A reply that has only a result.
     #[must_use]
-    pub fn new(id: u64, result: Result<Outcome, api::Error>) -> Self {
-        Self { id, result, side_effect: None, took: std::time::Duration::ZERO }
+    pub fn new(id: u64, entry: Bytes, result: Result<Outcome, api::Error>) -> Self {
+        Self { id, entry, result, side_effect: None, took: std::time::Duration::ZERO }
+    }
+
+    /// The reply to a request that has ended after its entry was applied.
+    pub(crate) fn deferred(entry: Bytes, result: Result<Outcome, api::Error>) -> Self {
+        let request = api::internal::InternalRequestRef::decode(&entry);
+        let id = request.expect("the entry has been applied").id;
+        Self::new(id, entry, result)
     }
 }
 
 /// A change that the response does not show. The access log records it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SideEffect {
-    /// The request was applied with this outcome, but its client gets an error, because it has
-    /// exceeded the quota.
-    OverQuota(Outcome),
     /// These keys were deleted with their lease.
     DeletedKeys(Vec<Bytes>),
 }

@@ -19,6 +19,7 @@ mod bdp;
 mod fair_queue;
 mod window;
 
+use std::collections::hash_map::Entry;
 use std::fmt::Debug;
 use std::hash::{BuildHasher as _, Hash};
 use std::ops::{Add, Sub};
@@ -392,14 +393,18 @@ impl<C: Call> Admission<C> {
     #[inline]
     pub fn take(&mut self, id: u64) -> Option<C> {
         let write = self.writes.remove(&id)?;
+        Some(self.release(id, write))
+    }
+
+    #[inline]
+    fn release(&mut self, id: u64, write: PendingWrite<C>) -> C {
         self.window.release(write.grant, write.call.flow());
         self.window_scaler.forget(id);
-        // Only a write that waits or is in doubt has a location. Even a queued one can get a reply,
-        // if another member has the same low bits in its ID and proposes under the write's ID.
+        // Only a write that waits or is in doubt has a location.
         if matches!(write.grant, Grant::None | Grant::InDoubt(_)) {
             self.remove_location(write.call.key());
         }
-        Some(write.call)
+        write.call
     }
 
     #[cold]
@@ -424,17 +429,24 @@ impl<C: Call> Admission<C> {
         Some(Ended { id, call: self.take(id)?, stage })
     }
 
-    /// Like [`Admission::take`], for an applied write. `apply_time` is its apply time.
+    /// Like [`Admission::take`], for an applied write. `apply_time` is its apply time. The write
+    /// stays unless `is_own` confirms that the entry is its own, and not another with the same ID.
     #[inline]
     pub fn take_applied(
         &mut self,
         id: u64,
+        is_own: impl FnOnce(&C) -> bool,
         apply_time: Duration,
         member: &impl Member,
         now: C::Time,
     ) -> Option<C> {
+        let Entry::Occupied(write) = self.writes.entry(id) else { return None };
+        if !is_own(&write.get().call) {
+            return None;
+        }
+        let write = write.remove();
         self.window_scaler.on_result(id, member, now);
-        let call = self.take(id)?;
+        let call = self.release(id, write);
         if call.key_scope() != KeyScope::Keys {
             self.window.on_range_applied(call.flow(), apply_time, now);
         }

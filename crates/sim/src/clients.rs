@@ -483,12 +483,6 @@ impl World {
                 self.check_response(&pending, outcome);
                 self.check_write(node);
             }
-            // A request that exceeds the quota is applied, although its response is an error. Later
-            // ones are not.
-            Err(api::Error::NoSpace) if self.was_applied(&pending) => {
-                record_unknown(&mut self.clients.histories, &pending);
-                self.clients.unknown += 1;
-            }
             // A snapshot has replaced the store before the transaction's long range was read.
             Err(api::Error::Timeout) => {
                 record_unknown(&mut self.clients.histories, &pending);

@@ -625,14 +625,6 @@ impl Observer {
         value.as_ref().map(|value| (value, *at))
     }
 
-    /// The values that a key was set to after a revision.
-    pub fn values_since(&self, key: &[u8], revision: i64) -> impl Iterator<Item = &Bytes> {
-        let history = self.keys.get(key).into_iter();
-        history
-            .flat_map(move |history| history.range(revision + 1..))
-            .filter_map(|(_, value)| value.as_ref())
-    }
-
     /// The highest revision seen.
     pub fn revision(&self) -> i64 {
         self.changes_by_revision.last_key_value().map_or(1, |(revision, _)| *revision)

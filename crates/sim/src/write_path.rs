@@ -268,7 +268,7 @@ impl World {
             write_path.in_doubt.on_applied(id);
         }
         self.with_admission(node, |admission, view, now| match apply_time {
-            Some(apply_time) => admission.take_applied(id, apply_time, view, now),
+            Some(apply_time) => admission.take_applied(id, |_| true, apply_time, view, now),
             None => admission.take(id),
         });
         self.flush_writes(node);

@@ -385,12 +385,11 @@ fn a_few_long_entries_make_a_snapshot_due() {
 }
 
 #[test]
-fn the_reply_to_a_write_over_the_quota_says_what_it_has_changed() {
+fn a_write_over_the_quota_gets_its_result_and_raises_the_alarm() {
     let mut member = Member::open(MemDisk::new(), Some(1), Duration::ZERO);
-    let reply = member.propose(OpRef::Put(b"\n\x01k")).replies.remove(0);
+    let out = member.propose(OpRef::Put(b"\n\x01k"));
     let put = apply::Outcome::Put(apply::PutOutcome { revision: 2, prev_kv: None });
-    assert_eq!(reply.result, Err(api::Error::NoSpace));
-    assert_eq!(reply.side_effect.as_deref(), Some(&apply::SideEffect::OverQuota(put)));
+    assert_eq!((&out.replies[0].result, out.proposals.len()), (&Ok(put), 1));
 }
 
 #[test]

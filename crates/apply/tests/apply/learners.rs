@@ -82,7 +82,7 @@ fn only_voters_and_non_exempt_learners_raise_the_alarm_at_their_quota() {
             catch_up(&mut member);
             let out = member.apply_as((b"", 0), op);
             assert_eq!(proposed_alarms(&out).len(), usize::from(raises), "{learner} {space:?}");
-            assert_eq!(out.replies[0].result.is_err(), raises, "{learner} {space:?}");
+            assert!(out.replies[0].result.is_ok(), "{learner} {space:?}");
         }
     }
 }

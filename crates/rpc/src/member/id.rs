@@ -1,6 +1,7 @@
 //! Request IDs, read IDs and command tokens. Each names the reactor that waits for it.
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
+use std::time::{Duration, SystemTime};
 
 /// The reactor number of the server's own proposals; no reactor has it.
 pub const SERVER_REACTOR: u8 = 63;
@@ -9,15 +10,29 @@ pub const SERVER_REACTOR: u8 = 63;
 pub const PEER_REACTOR: u8 = 62;
 
 const MEMBER_SHIFT: u32 = 48;
-const REACTOR_SHIFT: u32 = 42;
+const ERA_SHIFT: u32 = 46;
+const ERAS: u64 = 4;
+const BLOCK_SHIFT: u32 = 44;
+const BLOCKS: u64 = 4;
+const REACTOR_SHIFT: u32 = 38;
 const REACTOR_MASK: u64 = 0x3f;
-const COUNTER_BITS: u32 = 42;
+const COUNTER_BITS: u32 = 38;
 
-/// Generates request IDs that are unique across members, reactors and restarts.
+/// etcd's IDs have the Unix time in milliseconds from this bit up to the member ID.
+const ETCD_TIME_SHIFT: u32 = 8;
+
+/// Generates the request IDs of one reactor, from which lease IDs are made, too.
 ///
-/// The bits from the top: 16 of the member ID, 6 of the reactor, and 42 of a counter. The counter
-/// starts at a random number, so that a request does not get the reply to an earlier process's.
-// DIFF(etcd): etcd starts at the time, and so repeats IDs after its clock was set back.
+/// The bits from the top: 16 of the member ID, 2 of an era, 2 of a block, 6 of the reactor, and 38
+/// of a counter. Two members can have the same 16 bits, and then each sees the other's entries as
+/// its own:
+///
+/// - This member accepts a reply only for the bytes that it has proposed. Each process counts in a
+///   block of its choice, from a random number. That covers its earlier processes, too.
+/// - etcd compares only the ID. Its counter starts at the time, whose highest bits change every
+///   eight years. The era is the value that is furthest from them, so etcd has none of these IDs.
+// DIFF(etcd): etcd starts at the time, and so shares IDs with similar members, and repeats them
+// after its clock was set back.
 #[derive(Clone, Debug)]
 pub struct RequestIds {
     prefix: u64,
@@ -31,9 +46,21 @@ impl RequestIds {
     /// If `reactor` does not fit into six bits.
     #[must_use]
     pub fn new(member_id: u64, reactor: u8) -> Self {
+        let unix_time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let process = (member_id, std::process::id());
+        let block = BuildHasherDefault::<DefaultHasher>::default().hash_one(process) % BLOCKS;
+        Self::at(member_id, block, reactor, unix_time)
+    }
+
+    fn at(member_id: u64, block: u64, reactor: u8, unix_time: Duration) -> Self {
         assert!(reactor <= SERVER_REACTOR, "a reactor number has six bits");
+        let millis = u64::try_from(unix_time.as_millis()).unwrap_or(0);
+        let era = ((millis >> (ERA_SHIFT - ETCD_TIME_SHIFT)) + ERAS / 2) % ERAS;
         Self {
-            prefix: (member_id << MEMBER_SHIFT) | (u64::from(reactor) << REACTOR_SHIFT),
+            prefix: (member_id << MEMBER_SHIFT)
+                | (era << ERA_SHIFT)
+                | (block << BLOCK_SHIFT)
+                | (u64::from(reactor) << REACTOR_SHIFT),
             // Apply counts up from its first ID without wrapping, so the upper half stays free.
             counter: RandomState::new().hash_one(()) & (counter_mask() >> 1),
         }
@@ -103,10 +130,24 @@ mod tests {
 
     #[test]
     fn an_id_names_member_and_reactor() {
-        let mut ids = RequestIds { counter: 0x34_5678_9a00, ..RequestIds::new(0xabc_1234, 5) };
-        assert_eq!(ids.next_id(), 0x1234_1434_5678_9a01);
-        assert_eq!(ids.next_id(), 0x1234_1434_5678_9a02);
-        assert_eq!((ids.reactor(), reactor_of(0x1234_1434_5678_9a01)), (5, 5));
+        let ids = RequestIds::at(0xabc_1234, 3, 5, Duration::ZERO);
+        let mut ids = RequestIds { counter: 0x34_5678_9a00, ..ids };
+        assert_eq!(ids.next_id(), 0x1234_b174_5678_9a01);
+        assert_eq!(ids.next_id(), 0x1234_b174_5678_9a02);
+        assert_eq!((ids.reactor(), reactor_of(0x1234_b174_5678_9a01)), (5, 5));
+    }
+
+    #[test]
+    fn no_etcd_that_starts_within_eight_years_has_an_id_of_the_same_era() {
+        const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+        let era_of = |id: u64| (id >> ERA_SHIFT) % ERAS;
+        for year in 8..200 {
+            let era = era_of(RequestIds::at(1, BLOCKS - 1, SERVER_REACTOR, YEAR * year).next_id());
+            for etcd_year in year - 8..=year + 8 {
+                let millis = (YEAR * etcd_year).as_secs() * 1000;
+                assert_ne!(era_of(millis << ETCD_TIME_SHIFT), era, "{year} and {etcd_year}");
+            }
+        }
     }
 
     #[test]
@@ -135,7 +176,7 @@ mod tests {
 
     #[test]
     fn no_id_is_zero() {
-        let mut ids = RequestIds { counter: counter_mask() - 100, ..RequestIds::new(0, 0) };
+        let mut ids = RequestIds { counter: counter_mask() - 100, prefix: 0 };
         assert!((0..300).all(|_| ids.next_id() != 0));
     }
 }

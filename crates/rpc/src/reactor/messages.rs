@@ -2,7 +2,6 @@
 
 use api::service::Rpc;
 use api::{Error, Status};
-use apply::SideEffect;
 
 use super::EventLoop;
 use super::call_owner::{CallEvent, CallOwner as _};
@@ -10,7 +9,9 @@ use super::connection::Connection;
 use crate::call::{CallKey, Measurement};
 use crate::message::Frame;
 use crate::observe::{ProposalFailure, Reply, RetainedMessage};
-use crate::reactor_state::{PendingCommand, PendingProposal, ReadBatch, ReadOp};
+use crate::reactor_state::{
+    Attachment, PendingCommand, PendingProposal, ReactorState, ReadBatch, ReadOp,
+};
 use crate::service::quota::pinned;
 use crate::service::{self, Next};
 use crate::task::internal_client::is_internal;
@@ -57,10 +58,10 @@ impl EventLoop {
         let mut completed_count = 0;
         let may_have_orphans = self.reactor.pending.proposals.may_have_orphans();
         for mut reply in replies {
-            let apply::Reply { id, took: apply_time, .. } = reply;
+            let apply_time = reply.took;
             let reactor = &mut self.reactor;
             let applied =
-                reactor.pending.proposals.take_applied(id, apply_time, &reactor.link, reactor.now);
+                reactor.pending.proposals.take_applied(&reply, &reactor.link, reactor.now);
             let Some(mut proposal) = applied else {
                 self.on_unawaited_reply(reply);
                 continue;
@@ -73,7 +74,13 @@ impl EventLoop {
                 self.reactor.link.metrics.server_proposals_failed_total.inc();
             }
             if proposal.wrapper().is_some() && !pinned::unwrap_reply(&mut reply) {
-                self.retry_unpinned(proposal);
+                self.retry(proposal, pinned::retry);
+                continue;
+            }
+            if matches!(proposal.attachment, Attachment::ChosenLeaseId)
+                && matches!(reply.result, Err(Error::LeaseExist))
+            {
+                self.retry(proposal, service::outcome::grant_another_lease);
                 continue;
             }
             let apply::Reply { result, side_effect, .. } = reply;
@@ -84,22 +91,11 @@ impl EventLoop {
                 }
                 Err(error) => Err((*error).into()),
             };
-            let is_over_quota = matches!(side_effect.as_deref(), Some(SideEffect::OverQuota(_)));
             let reply = Reply { outcome: result.ok(), side_effect, has_response: next.is_ok() };
             let reactor = &mut self.reactor;
             reactor.observer.end_proposal(&call, &proposal.data, reply, apply_time, &reactor.frame);
             let request = Some(RetainedMessage::Entry(proposal.data));
-            if is_over_quota {
-                // Apply has proposed the alarm.
-                self.reactor.pending.no_space.add(
-                    &call,
-                    request,
-                    &self.reactor.link,
-                    self.reactor.now,
-                );
-            } else {
-                self.complete(call.key, next, request);
-            }
+            self.complete(call.key, next, request);
         }
         self.reactor.link.metrics.server_proposals_pending.sub(completed_count);
         self.reactor.pending.proposals.reset_orphan_flag();
@@ -109,7 +105,7 @@ impl EventLoop {
     /// client waits. The client is charged for the time.
     #[cold]
     fn on_unfinished(&mut self, reply: apply::UnfinishedReply) {
-        let call = self.reactor.pending.proposals.call_of(reply.id());
+        let call = self.reactor.pending.proposals.call_of_unfinished(&reply);
         let Some(call) = call.filter(|call| self.is_open(*call)) else {
             return self.on_replies(vec![reply.abandon()]);
         };
@@ -119,16 +115,20 @@ impl EventLoop {
 
     #[cold]
     fn on_unawaited_reply(&mut self, mut reply: apply::Reply) {
-        let was_pinned = self.reactor.pending.proposals.on_unawaited_reply(reply.id);
+        let was_pinned = self.reactor.pending.proposals.on_unawaited_reply(&reply);
         if was_pinned && !pinned::unwrap_reply(&mut reply) {
-            reply = apply::Reply::new(reply.id, Err(Error::TooManyRequests));
+            reply = apply::Reply::new(reply.id, reply.entry, Err(Error::TooManyRequests));
         }
         self.reactor.observer.on_late_result(reply.id, reply.result, reply.side_effect);
     }
 
-    /// Continues a call whose write has not run, because a pinned value has changed.
+    /// Continues a call whose write has had no effect because of a choice of this member.
     #[cold]
-    fn retry_unpinned(&mut self, proposal: PendingProposal) {
+    fn retry(
+        &mut self,
+        proposal: PendingProposal,
+        handler: fn(&mut ReactorState, PendingProposal) -> service::Result<Next>,
+    ) {
         let call = proposal.call;
         self.reactor.observer.fail_proposal(&call, &proposal.data, ProposalFailure::Withdrawn);
         if self.is_open(call.key) {
@@ -136,7 +136,7 @@ impl EventLoop {
             let result = if call.is_expired(self.reactor.now) {
                 Err(Error::ContextDeadlineExceeded.into())
             } else {
-                pinned::retry(&mut self.reactor, proposal)
+                handler(&mut self.reactor, proposal)
             };
             self.complete(call.key, result, request);
         }

@@ -4,6 +4,7 @@
 //! matches results to waiting RPCs by ID.
 
 mod commands;
+mod late_results;
 mod leader;
 mod no_space;
 mod proposals;

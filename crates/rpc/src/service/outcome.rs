@@ -1,10 +1,12 @@
 //! Responses to proposals that were applied.
 
 use api::etcdserverpb as pb;
+use api::internal::{InternalRequestRef, OpRef};
 use api::service::Rpc;
 use apply::{Outcome, UnfinishedReply, delete_response, put_response, txn_response};
 use auth::Answer;
 use platform::Yielder;
+use prost::Message as _;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
@@ -63,6 +65,19 @@ pub(crate) fn respond(
         reactor.frame.wrap_kv_chunks(|bytes| reservation.distribute_over(bytes));
     }
     Ok(Next::Respond)
+}
+
+/// Repeats a `LeaseGrant` for which this member has chosen the ID of an existing lease.
+// DIFF(etcd): etcd fails the call with "lease already exists".
+pub(crate) fn grant_another_lease(
+    reactor: &mut ReactorState,
+    proposal: PendingProposal,
+) -> Result<Next> {
+    let PendingProposal { call, data, .. } = proposal;
+    let entry = InternalRequestRef::decode(&data).expect("this reactor has encoded it");
+    let Some(OpRef::LeaseGrant(request)) = entry.op else { unreachable!("it is a grant") };
+    let request = pb::LeaseGrantRequest { id: 0, ..super::decode(request)? };
+    super::handle(reactor, &call, &request.encode_to_vec())
 }
 
 /// Reads the ranges of a reply on a worker thread, and then hands it back to the reactor. The job

@@ -40,7 +40,7 @@ pub(super) fn reject_no_space(reactor: &mut ReactorState, call: &CallInfo) -> Re
         alarm: pb::AlarmType::Nospace.into(),
     };
     reactor.pending.proposals.add_unawaited(OpRef::Alarm(&request.encode_to_vec()));
-    reactor.pending.no_space.add(call, None, &reactor.link, reactor.now);
+    reactor.pending.no_space.add(call, &reactor.link, reactor.now);
     Ok(Next::Wait)
 }
 

@@ -67,6 +67,9 @@ struct Inner {
     rejection: Option<Error>,
     /// How many of the next proposals a leader loses.
     proposals_to_lose: usize,
+    /// The number of the next proposal to delay, and the delayed ones.
+    number_to_delay: Option<usize>,
+    delayed: Vec<Proposal>,
     /// How long each request is said to have taken in apply.
     apply_time: Duration,
     /// The number of requests that consensus has received, whatever their result.
@@ -223,6 +226,17 @@ impl Member {
     async fn on_runtime(&self, change: impl Future<Output = ()> + Send + 'static) {
         let task = self.runtime.as_ref().expect("a stopped clock").spawn(change);
         in_time("the reactor to change its clock", task).await.expect("no panic");
+    }
+
+    /// Waits for the proposal that [`MockBackend::delay`] keeps out of the log, and returns it.
+    pub(crate) async fn take_delayed(&self) -> Proposal {
+        eventually_async("a proposal", async || !self.mock.lock().delayed.is_empty()).await;
+        self.mock.lock().delayed.remove(0)
+    }
+
+    /// Applies an entry now.
+    pub(crate) fn commit(&self, proposal: Proposal) {
+        self.mock.lock().propose(vec![proposal], &self.inbox);
     }
 
     /// Serves all further reads from this store.
@@ -431,6 +445,8 @@ impl MockBackend {
             is_idle: false,
             rejection: None,
             proposals_to_lose: 0,
+            number_to_delay: None,
+            delayed: Vec::new(),
             apply_time: Duration::ZERO,
             proposed: 0,
             reads: 0,
@@ -475,6 +491,13 @@ impl MockBackend {
         self.lock().proposals_to_lose = proposals;
     }
 
+    /// Keeps one proposal out of the log, after this many others.
+    pub(crate) fn delay(&self, after: usize) {
+        let mut inner = self.lock();
+        let number = inner.proposed + after;
+        inner.number_to_delay = Some(number);
+    }
+
     pub(crate) fn set_apply_time(&self, apply_time: Duration) {
         self.lock().apply_time = apply_time;
     }
@@ -504,8 +527,12 @@ impl MockBackend {
             let rejection = inner.rejection;
             match (event, rejection) {
                 (Event::Propose(mut proposals), None) => {
+                    let mut numbers = inner.proposed..;
                     inner.proposed += proposals.len();
                     inner.batches.push(proposals.len());
+                    let Inner { number_to_delay, delayed, .. } = &mut *inner;
+                    delayed
+                        .extend(proposals.extract_if(.., |_| numbers.next() == *number_to_delay));
                     if inner.proposals_to_lose > 0 {
                         let lost = proposals.drain(..inner.proposals_to_lose.min(proposals.len()));
                         inner.proposals_to_lose -= lost.len();

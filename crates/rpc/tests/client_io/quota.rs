@@ -17,14 +17,6 @@ use crate::member::{Member, NEVER, limits};
 const FULL: &str = "8 etcdserver: mvcc: database space exceeded";
 const REJECTED: &str = "grpc_server_handled_total{grpc_code=\"ResourceExhausted\"";
 
-/// The part of the member that rejects a write: the RPC layer before it proposes, or apply
-/// afterwards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    ClientIo,
-    Apply,
-}
-
 fn writes() -> [(&'static str, Bytes); 3] {
     let put = kv::put("k", "");
     let txn = kv::txn([RequestPut(put.clone())]);
@@ -32,17 +24,14 @@ fn writes() -> [(&'static str, Bytes); 3] {
     [(PUT, frame(&put)), (TXN, frame(&txn)), ("/etcdserverpb.Lease/LeaseGrant", frame(&grant))]
 }
 
-async fn full_member(stage: Stage, disk_timeout: Duration) -> (Member, Client) {
+async fn full_member(disk_timeout: Duration) -> (Member, Client) {
     let member = Member::with_limits(Limits {
-        quota_bytes: if stage == Stage::ClientIo { 1000 } else { 0 },
+        quota_bytes: 1000,
         election_timeout: Duration::ZERO,
         disk_timeout,
         ..limits()
     });
-    match stage {
-        Stage::ClientIo => member.state.db_size.store(1000, Ordering::Relaxed),
-        Stage::Apply => member.mock.set_quota(1),
-    }
+    member.state.db_size.store(1000, Ordering::Relaxed);
     let client = Client::connect(member.address).await;
     (member, client)
 }
@@ -58,25 +47,32 @@ async fn catch_up(client: &Client) {
 
 #[tokio::test]
 async fn a_client_gets_its_error_only_when_the_alarm_is_raised() {
-    for stage in [Stage::ClientIo, Stage::Apply] {
-        for (path, request) in writes() {
-            let (member, client) = full_member(stage, NEVER).await;
-            let call = client.start(path, &[], request).await;
-            catch_up(&client).await;
-            assert_eq!(sum(&member, REJECTED), 0.0, "{stage:?} {path}");
+    for (path, request) in writes() {
+        let (member, client) = full_member(NEVER).await;
+        let call = client.start(path, &[], request).await;
+        catch_up(&client).await;
+        assert_eq!(sum(&member, REJECTED), 0.0, "{path}");
 
-            member.state.alarms.write().push(apply::Alarm { member_id: 1, alarm: 1 });
-            assert_eq!(call.result().await.error(), FULL, "{stage:?} {path}");
-            // No call has waited for the proposal of the alarm, so it must not stay pending.
-            settle(&member).await;
-            assert_eq!(sum(&member, REJECTED), 1.0, "{stage:?} {path}");
-        }
+        member.state.alarms.write().push(apply::Alarm { member_id: 1, alarm: 1 });
+        assert_eq!(call.result().await.error(), FULL, "{path}");
+        // No call has waited for the proposal of the alarm, so it must not stay pending.
+        settle(&member).await;
+        assert_eq!(sum(&member, REJECTED), 1.0, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_is_applied_beyond_the_quota_succeeds() {
+    for (path, request) in writes() {
+        let (member, client) = Member::start_with_client().await;
+        member.mock.set_quota(1);
+        assert_eq!(client.call_with(path, &[], request).await.error(), "0 ", "{path}");
     }
 }
 
 #[tokio::test]
 async fn a_full_backend_raises_the_alarm() {
-    let (_member, client) = full_member(Stage::ClientIo, NEVER).await;
+    let (_member, client) = full_member(NEVER).await;
     let [(path, request), ..] = writes();
     let _call = client.start(path, &[], request).await;
     catch_up(&client).await;
@@ -89,16 +85,14 @@ async fn a_full_backend_raises_the_alarm() {
 #[tokio::test]
 async fn the_error_is_the_same_if_the_alarm_does_not_come() {
     let [(path, request), ..] = writes();
-    let (_member, client) = full_member(Stage::ClientIo, Duration::from_millis(1)).await;
+    let (_member, client) = full_member(Duration::from_millis(1)).await;
     assert_eq!(client.start(path, &[], request.clone()).await.result().await.error(), FULL);
 
-    for stage in [Stage::ClientIo, Stage::Apply] {
-        let (member, client) = full_member(stage, NEVER).await;
-        let call = client.start(path, &[], request.clone()).await;
-        catch_up(&client).await;
-        member.state.leader.store(0, Ordering::Relaxed);
-        assert_eq!(call.result().await.error(), FULL, "{stage:?}");
-    }
+    let (member, client) = full_member(NEVER).await;
+    let call = client.start(path, &[], request).await;
+    catch_up(&client).await;
+    member.state.leader.store(0, Ordering::Relaxed);
+    assert_eq!(call.result().await.error(), FULL);
 }
 
 /// The number of keys below `t/`. The member has handled this client's earlier requests when it

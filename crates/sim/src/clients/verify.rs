@@ -39,18 +39,6 @@ pub(super) fn record_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: 
 }
 
 impl World {
-    /// Whether the members have stored the value that a request was to write.
-    pub(super) fn was_applied(&self, pending: &PendingRequest) -> bool {
-        let (key, value) = match pending.op {
-            Op::Put { key, value } | Op::PutAndRange { key, value, .. } => (key, value),
-            Op::PutTwo { key, value, .. } | Op::Swap { key, new: value, .. } => (key, value),
-            _ => return false,
-        };
-        self.observer
-            .values_since(&key_of(key), pending.min_revision)
-            .any(|bytes| parse(bytes) == Some(value))
-    }
-
     pub(super) fn record_op(
         &mut self,
         pending: &PendingRequest,

@@ -78,7 +78,7 @@ impl Path {
             state.apply_time += self.apply_time;
             let is_scan = admission.get(id).is_some_and(|put| put.key_scope == KeyScope::LongRange);
             let apply_time = self.apply_time + self.scan_time * u32::from(is_scan);
-            applied.extend(admission.take_applied(id, apply_time, state, *now));
+            applied.extend(admission.take_applied(id, |_| true, apply_time, state, *now));
         }
         applied
     }
@@ -247,7 +247,7 @@ fn ranges_that_prove_costly_are_charged_while_they_wait() {
     let first = harness.end_iteration();
     assert!(first.len() > 10 && first.len() < 100, "what the window has left");
     for id in (1..=3).chain(first) {
-        harness.admission.take_applied(id, SECOND, &harness.state, harness.now);
+        harness.admission.take_applied(id, |_| true, SECOND, &harness.state, harness.now);
     }
     assert_eq!(harness.end_iteration().len(), 2);
     let shown =

@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 use super::Failure;
 use crate::call::CallInfo;
-use crate::observe::RetainedMessage;
 use crate::{Link, State};
 
 /// The failures of a reactor that wait for this member's NOSPACE alarm.
@@ -22,14 +21,8 @@ impl NoSpace {
 
     /// Makes a call wait for an alarm that has been proposed.
     #[cold]
-    pub(crate) fn add(
-        &mut self,
-        call: &CallInfo,
-        request: Option<RetainedMessage>,
-        link: &Link,
-        now: Instant,
-    ) {
-        let failure = Failure::new(call.key, Error::NoSpace, request);
+    pub(crate) fn add(&mut self, call: &CallInfo, link: &Link, now: Instant) {
+        let failure = Failure::new(call.key, Error::NoSpace, None);
         self.0.add(failure, call.wait_deadline(&link.limits, now));
     }
 

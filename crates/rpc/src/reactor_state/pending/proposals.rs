@@ -14,6 +14,7 @@ use replica::admission::{Admission, Call, Ended, KeyScope, Member, Stage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
+use super::late_results::LateResults;
 use super::quota_holds::{InDoubtHolds, QuotaHold};
 use super::{CONSENSUS_QUEUE_FULL, Failure, Leader};
 use crate::call::{CallInfo, CallKey, Flow};
@@ -36,6 +37,8 @@ pub(crate) enum Attachment {
     Member(Box<cluster::Member>),
     /// The authentication attempt whose password was verified, for an `Authenticate`.
     Auth(Box<AuthAttempt>),
+    /// This member has chosen the ID of the lease, for a `LeaseGrant`.
+    ChosenLeaseId,
     /// The write's share of the prefix quotas.
     Quota(QuotaHold),
 }
@@ -173,6 +176,9 @@ pub(crate) struct Proposals {
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
     in_doubt: InDoubtHolds,
+    pub(crate) late_results: LateResults,
+    /// The data of the entries of membership changes, until their calls end.
+    change_entries: HashMap<CallKey, Bytes>,
     /// The memory for large responses, until their calls end.
     response_memory: HashMap<CallKey, RangeReservation>,
 }
@@ -185,11 +191,13 @@ impl Proposals {
             unawaited_count: 0,
             may_have_orphans: false,
             in_doubt: InDoubtHolds::default(),
+            late_results: LateResults::default(),
+            change_entries: HashMap::new(),
             response_memory: HashMap::new(),
         }
     }
 
-    /// A new positive lease ID. It is unique for the same reasons as the ID of a proposal.
+    /// A new positive lease ID. It is made like a request ID, but a client may have taken it.
     pub(crate) fn next_lease_id(&mut self) -> i64 {
         (self.ids.next_id() & (u64::MAX >> 1)).cast_signed()
     }
@@ -248,6 +256,7 @@ impl Proposals {
             needs_ready_learner: false,
         };
         let pending_proposal = PendingProposal { call: *call, data: Bytes::new(), attachment };
+        self.change_entries.insert(call.key, proposal.change.encode_to_vec().into());
         self.admission.add_change(proposal, pending_proposal)
     }
 
@@ -261,16 +270,19 @@ impl Proposals {
     }
 
     /// Records that a proposal without a waiting call was applied. Returns whether it was pinned.
-    pub(crate) fn on_unawaited_reply(&mut self, id: u64) -> bool {
-        self.in_doubt.on_applied(id)
+    pub(crate) fn on_unawaited_reply(&mut self, reply: &apply::Reply) -> bool {
+        self.late_results.on_reply(reply);
+        self.in_doubt.on_applied(reply.id)
     }
 
-    /// Keeps the quota reservation of a write that ends without a result, if it may still be
-    /// applied.
-    fn retain_reservation(&mut self, ended: &mut Ended<PendingProposal>) {
-        if ended.stage == Stage::Sent
-            && let Attachment::Quota(hold) = std::mem::take(&mut ended.call.attachment)
-        {
+    /// Keeps the quota reservation and the listener of a write that ends without a result, if it
+    /// may still be applied.
+    fn retain_if_sent(&mut self, ended: &mut Ended<PendingProposal>) {
+        if ended.stage != Stage::Sent {
+            return;
+        }
+        self.late_results.on_in_doubt(ended.call.key(), ended.id, ended.call.data());
+        if let Attachment::Quota(hold) = std::mem::take(&mut ended.call.attachment) {
             self.in_doubt.add(ended.id, hold);
         }
     }
@@ -281,16 +293,30 @@ impl Proposals {
         self.admission.take(id)
     }
 
-    /// The same for an applied proposal, with its duration in `apply_time`.
+    /// The same for an applied entry, if it is the one that the RPC has proposed.
+    // DIFF(etcd): etcd compares only the IDs, which members with similar IDs can share.
     #[inline]
     pub(crate) fn take_applied(
         &mut self,
-        id: u64,
-        apply_time: Duration,
+        reply: &apply::Reply,
         link: &Link,
         now: Instant,
     ) -> Option<PendingProposal> {
-        self.admission.take_applied(id, apply_time, &MemberView(link), now)
+        let is_own = |pending: &PendingProposal| {
+            if pending.is_counted() {
+                is_same_entry(pending.data(), &reply.entry)
+            } else {
+                // If the call has ended, nobody gets the reply.
+                self.change_entries.get(&pending.key()).is_none_or(|entry| *entry == reply.entry)
+            }
+        };
+        self.admission.take_applied(reply.id, is_own, reply.took, &MemberView(link), now)
+    }
+
+    /// The RPC that has proposed the entry of this reply.
+    pub(crate) fn call_of_unfinished(&self, reply: &apply::UnfinishedReply) -> Option<CallKey> {
+        let pending = self.admission.get(reply.id())?;
+        is_same_entry(pending.data(), reply.entry()).then(|| pending.key())
     }
 
     /// The RPC that waits for the reply to this proposal.
@@ -328,7 +354,7 @@ impl Proposals {
         observer: &mut Observer,
     ) {
         if let Some(mut ended) = self.admission.on_doubt(id, is_open) {
-            self.retain_reservation(&mut ended);
+            self.retain_if_sent(&mut ended);
             report_withdrawn(ended, link, observer);
         }
     }
@@ -347,12 +373,16 @@ impl Proposals {
     /// Drops the proposal of an RPC that has ended, unless it is in flight.
     pub(crate) fn withdraw(&mut self, call: CallKey, link: &Link, observer: &mut Observer) {
         drop(self.take_memory(call));
+        if !self.change_entries.is_empty() {
+            self.change_entries.remove(&call);
+        }
         if self.admission.has_waiting()
             && let Some(mut ended) = self.admission.withdraw(call)
         {
-            self.retain_reservation(&mut ended);
+            self.retain_if_sent(&mut ended);
             report_withdrawn(ended, link, observer);
         }
+        self.late_results.on_call_ended(call);
         self.may_have_orphans = self.is_waiting();
     }
 
@@ -456,7 +486,7 @@ impl Proposals {
         let compact_revision = link.reader.compact_revision();
         let is_running = |pending: &PendingProposal| matches!(pending.attachment, Attachment::PhysicalCompaction(revision) if revision <= compact_revision);
         for mut ended in self.admission.expire(&MemberView(link), now, is_running) {
-            self.retain_reservation(&mut ended);
+            self.retain_if_sent(&mut ended);
             let Ended { id, call: pending_proposal, stage } = ended;
             let call = &pending_proposal.call;
             let reason = match stage {
@@ -481,6 +511,12 @@ impl Proposals {
             self.in_doubt.on_probe(id, now);
         }
     }
+}
+
+/// Whether an applied entry has the proposed data. A leader applies the very buffer.
+#[inline]
+fn is_same_entry(proposed: &[u8], applied: &[u8]) -> bool {
+    std::ptr::eq(proposed, applied) || proposed == applied
 }
 
 /// Reports a proposal that never reached consensus, and returns the failure of its call.

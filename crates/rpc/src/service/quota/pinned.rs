@@ -4,7 +4,7 @@
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::request::PutRequestRef;
-use apply::{OpOutcome, Outcome, SideEffect};
+use apply::{OpOutcome, Outcome};
 use mvcc::quota::PinnedValue;
 use prost::Message as _;
 
@@ -37,10 +37,10 @@ pub(super) fn pin(
 /// false if that request was not executed.
 #[cold]
 pub(crate) fn unwrap_reply(reply: &mut apply::Reply) -> bool {
-    let outcome = match (&mut reply.result, reply.side_effect.as_deref_mut()) {
-        (Ok(outcome), _) | (Err(_), Some(SideEffect::OverQuota(outcome))) => outcome,
+    let outcome = match &mut reply.result {
+        Ok(outcome) => outcome,
         // Only the wrapper needs the permission to read.
-        (Err(error), _) => return *error != api::Error::PermissionDenied,
+        Err(error) => return *error != api::Error::PermissionDenied,
     };
     let Outcome::Txn(wrapping_txn) = outcome else { unreachable!("the wrapper is a transaction") };
     let Some(OpOutcome::Put(put)) = wrapping_txn.responses.pop() else { return false };

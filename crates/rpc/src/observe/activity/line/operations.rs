@@ -27,12 +27,11 @@ pub(crate) struct Applied {
 impl Applied {
     /// From the parts of an [`apply::Reply`]. `None` if the request was rejected.
     pub(crate) fn new(outcome: Option<Outcome>, side_effect: Option<SideEffect>) -> Option<Self> {
-        let (outcome, deleted_keys) = match side_effect {
-            Some(SideEffect::OverQuota(outcome)) => (outcome, Vec::new()),
-            Some(SideEffect::DeletedKeys(keys)) => (outcome?, keys),
-            None => (outcome?, Vec::new()),
+        let deleted_keys = match side_effect {
+            Some(SideEffect::DeletedKeys(keys)) => keys,
+            None => Vec::new(),
         };
-        Some(Self { outcome, deleted_keys })
+        Some(Self { outcome: outcome?, deleted_keys })
     }
 }
 

@@ -1,5 +1,5 @@
 use api::etcdserverpb as pb;
-use apply::{Outcome, PutOutcome, SideEffect};
+use apply::{Outcome, PutOutcome};
 use grpc::server::Head;
 use http2::StreamId;
 use prost::Message as _;
@@ -70,20 +70,12 @@ impl Fixture {
 }
 
 #[test]
-fn a_write_that_has_exceeded_the_quota_is_logged_as_applied() {
-    for (side_effect, expected) in [
-        (Some(SideEffect::OverQuota(PUT)), json!([["ResourceExhausted", "applied", 5, null]])),
-        (None, json!([["ResourceExhausted", null, null, null]])),
-    ] {
-        let mut fixture = Fixture::new();
-        let status = Error::NoSpace.into();
-        if let Some(applied) = Applied::new(None, side_effect) {
-            fixture.logger.record_outcome(fixture.call.key, applied);
-        }
-        fixture.logger.on_result(fixture.call.key, Err(&status), fixture.call.started_at);
-        fixture.end(&status);
-        assert_eq!(fixture.lines(), expected);
-    }
+fn a_write_that_the_quota_rejects_is_logged_without_an_outcome() {
+    let mut fixture = Fixture::new();
+    let status = Error::NoSpace.into();
+    fixture.logger.on_result(fixture.call.key, Err(&status), fixture.call.started_at);
+    fixture.end(&status);
+    assert_eq!(fixture.lines(), json!([["ResourceExhausted", null, null, null]]));
 }
 
 #[test]
