@@ -135,6 +135,12 @@ impl InternalCalls {
                 call.pauses = Some(pauses);
                 self.on_request(key, &request, reactor);
             }
+            InternalCallCommand::Write { call, request, listener } => {
+                if self.calls.contains_key(&call) {
+                    reactor.pending.proposals.late_results.listen(call, listener);
+                    self.on_request(call, &request, reactor);
+                }
+            }
             InternalCallCommand::Resume { call, is_speculative } => {
                 self.resume(call, is_speculative, reactor)
             }

@@ -1,12 +1,15 @@
 //! What locks and elections have in common, like etcd's package `concurrency`: a client that makes
 //! internal calls, and the requests for them.
 
+mod contender;
+
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use api::range::prefix_end;
 use api::service::Rpc;
 use api::{Code, Error, Status};
+use apply::Outcome;
 use bytes::Bytes;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
@@ -14,13 +17,23 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 use pb::watch_request::RequestUnion;
 use prost::Message;
+use tokio::sync::oneshot;
 
+pub(super) use self::contender::{Win, contend};
 use super::Result;
+use crate::task::Cancelled;
 use crate::task::internal_client::{InternalClient, Origin, Responses};
 
 /// TTL in seconds of the session lease that is created if a request for a lock or an election names
 /// none.
 const SESSION_TTL: i64 = 60;
+
+/// A revision that no key has. A key that does not exist has 0.
+pub(super) const NO_REVISION: i64 = -1;
+
+/// The factor by which a search for a contender reads more keys when it has found only those of
+/// other names.
+const SEARCH_GROWTH: i64 = 16;
 
 /// Makes the internal RPCs that implement a lock or an election. If one fails, the client gets the
 /// code `Unknown`, as in etcd, where the error of the inner client is no longer a gRPC status.
@@ -42,7 +55,7 @@ impl Client {
     }
 
     /// The client with which a contender that has failed or given up leaves the wait queue.
-    pub(super) fn for_cleanup(&self) -> Self {
+    fn for_cleanup(&self) -> Self {
         Self::new(self.internal_client.for_rollback())
     }
 
@@ -57,7 +70,7 @@ impl Client {
     }
 
     /// The lease of a session: the one that the client has named, or a new one.
-    pub(super) async fn session(&self, lease: i64) -> Result<i64> {
+    async fn session(&self, lease: i64) -> Result<i64> {
         if lease != 0 {
             return Ok(lease);
         }
@@ -70,7 +83,18 @@ impl Client {
         self.call(Rpc::KvTxn, request).await
     }
 
-    pub(super) async fn range(&self, request: &pb::RangeRequest) -> Result<FirstKeyValue> {
+    /// See [`InternalClient::write`].
+    async fn txn_with_listener(
+        &self,
+        request: &pb::TxnRequest,
+        listener: oneshot::Sender<Outcome>,
+    ) -> Result<pb::TxnResponse> {
+        let write =
+            self.internal_client.write(Rpc::KvTxn, request.encode_to_vec().into(), listener);
+        decode(&write.await.map_err(as_unknown_status)?)
+    }
+
+    async fn range(&self, request: &pb::RangeRequest) -> Result<FirstKeyValue> {
         let response: pb::RangeResponse = self.call(Rpc::KvRange, request).await?;
         let header = response.header.unwrap_or_default();
         Ok(FirstKeyValue { header, kv: response.kvs.into_iter().next() })
@@ -80,6 +104,46 @@ impl Client {
         let request = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
         let deleted: pb::DeleteRangeResponse = self.call(Rpc::KvDeleteRange, &request).await?;
         Ok(deleted.header.unwrap_or_default())
+    }
+
+    /// Deletes a key if its last change has this revision.
+    async fn delete_unchanged(&self, key: &Bytes, revision: i64) -> Result<pb::TxnResponse> {
+        let is_unchanged = pb::Compare {
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(revision)),
+            ..created_at(key, 0)
+        };
+        let delete = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
+        let delete = pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) };
+        let compare = vec![is_unchanged];
+        self.txn(&pb::TxnRequest { compare, success: vec![delete], failure: Vec::new() }).await
+    }
+
+    /// Deletes a winner's key, unless it was not created at `create_revision`. Without that, it is
+    /// the key that exists now.
+    ///
+    /// The key is read first, and the deletion compares what was read while the client still
+    /// waited. So a call that is delayed cannot release what its client has won since giving up.
+    // DIFF(etcd): etcd's deletion takes effect however late it comes.
+    pub(super) async fn release(
+        &self,
+        mut cancelled: Cancelled,
+        key: &Bytes,
+        mut create_revision: Option<i64>,
+    ) -> Result<pb::ResponseHeader> {
+        let request = get(key);
+        loop {
+            let FirstKeyValue { header, kv } =
+                until_cancelled(&mut cancelled, self.range(&request)).await?;
+            let Some(kv) = kv else { return Ok(header) };
+            if *create_revision.get_or_insert(kv.create_revision) != kv.create_revision {
+                return Ok(header);
+            }
+            let response = self.delete_unchanged(key, kv.mod_revision).await?;
+            if response.succeeded {
+                return Ok(response.header.unwrap_or_default());
+            }
+        }
     }
 
     /// Watches the keys from `key` to `range_end`, or `key` alone if that is empty.
@@ -92,50 +156,57 @@ impl Client {
         Watch { responses }
     }
 
-    /// Waits until `key`, which was created at `revision`, is the oldest with `prefix`. Returns the
-    /// header of the read that has shown it, or `None` if the key has lost its queue position: it
-    /// is gone, or was created again.
-    // DIFF(etcd): etcd's Campaign does not look at its own key again, and its Lock accepts one that
-    // was created again.
-    pub(super) async fn wait_for_predecessors(
-        &self,
-        prefix: &Bytes,
-        key: &Bytes,
-        revision: i64,
-    ) -> Result<Option<pb::ResponseHeader>> {
-        self.wait_deletes(prefix, revision - 1).await?;
-        let result = self.range(&get(key)).await?;
-        let is_same_key = result.kv.is_some_and(|kv| kv.create_revision == revision);
-        Ok(if is_same_key { Some(result.header) } else { None })
+    /// The oldest contender with this prefix, with its value.
+    pub(super) async fn winner(&self, prefix: &Bytes) -> Result<FirstKeyValue> {
+        self.find_contender(pb::RangeRequest { keys_only: false, ..first_created(prefix) }).await
     }
 
-    /// Waits until all keys with `prefix` that were created at this revision or before it are
-    /// deleted.
-    async fn wait_deletes(&self, prefix: &Bytes, max_create_revision: i64) -> Result<()> {
+    /// The newest contender with this prefix that was created before this revision.
+    pub(super) async fn predecessor(&self, prefix: &Bytes, revision: i64) -> Result<FirstKeyValue> {
+        self.find_contender(pb::RangeRequest {
+            sort_order: SortOrder::Descend.into(),
+            max_create_revision: revision.saturating_sub(1),
+            ..first_created(prefix)
+        })
+        .await
+    }
+
+    /// The first [contender](is_contender) in a sorted range of a prefix.
+    async fn find_contender(&self, mut request: pb::RangeRequest) -> Result<FirstKeyValue> {
         loop {
-            let request = pb::RangeRequest {
-                key: prefix.clone(),
-                range_end: prefix_end(prefix),
-                limit: 1,
-                sort_order: SortOrder::Descend.into(),
-                sort_target: SortTarget::Create.into(),
-                max_create_revision,
-                ..Default::default()
-            };
-            let result = self.range(&request).await?;
-            let Some(predecessor) = result.kv else { return Ok(()) };
-            self.wait_delete(predecessor.key, result.header.revision).await?;
+            let response: pb::RangeResponse = self.call(Rpc::KvRange, &request).await?;
+            let kv = response.kvs.into_iter().find(|kv| is_contender(&request.key, &kv.key));
+            if kv.is_some() || !response.more {
+                return Ok(FirstKeyValue { header: response.header.unwrap_or_default(), kv });
+            }
+            request.limit = request.limit.saturating_mul(SEARCH_GROWTH);
         }
     }
 
+    /// Waits until a key that exists at this revision may have been deleted.
     async fn wait_delete(&self, key: Bytes, revision: i64) -> Result<()> {
         let mut watch = self.watch(key, Bytes::new(), revision).await;
         loop {
-            let response = watch.next().await?;
+            let response = match watch.next().await {
+                Err(status) if status == Error::Compacted.inner_status() => return Ok(()),
+                response => response?,
+            };
             if response.events.iter().any(|event| event.r#type() == EventType::Delete) {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Runs a step that changes nothing, unless the client's call has ended or ends first.
+async fn until_cancelled<T>(
+    cancelled: &mut Cancelled,
+    step: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::select! {
+        biased;
+        () = cancelled.wait() => Err(Error::ContextCanceled.into()),
+        result = step => result,
     }
 }
 
@@ -171,7 +242,7 @@ impl Watch {
 }
 
 /// The key that a lease has among the contenders with this prefix.
-pub(super) fn key_of(prefix: &Bytes, lease: i64) -> Bytes {
+fn key_of(prefix: &Bytes, lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     [prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
 }
@@ -181,21 +252,28 @@ pub(super) fn prefix_of(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// A request for the oldest key with this prefix.
-pub(super) fn first_created(prefix: &Bytes) -> pb::RangeRequest {
+/// Whether a key with this prefix contends for the prefix's name, and not for a longer one.
+// DIFF(etcd): in etcd, the contenders for `a/b` also block `a`, and are reported as its leaders.
+pub(super) fn is_contender(prefix: &[u8], key: &[u8]) -> bool {
+    key.strip_prefix(prefix).is_some_and(|lease| !lease.contains(&b'/'))
+}
+
+/// A request for the oldest key with this prefix, without its value.
+fn first_created(prefix: &Bytes) -> pb::RangeRequest {
     pb::RangeRequest {
         key: prefix.clone(),
         range_end: prefix_end(prefix),
         limit: 1,
         sort_order: SortOrder::Ascend.into(),
         sort_target: SortTarget::Create.into(),
+        keys_only: true,
         ..Default::default()
     }
 }
 
-/// A request for this key alone.
-pub(super) fn get(key: &Bytes) -> pb::RangeRequest {
-    pb::RangeRequest { key: key.clone(), ..Default::default() }
+/// A request for this key alone, without its value.
+fn get(key: &Bytes) -> pb::RangeRequest {
+    pb::RangeRequest { key: key.clone(), keys_only: true, ..Default::default() }
 }
 
 /// The condition that the key was created at this revision, or with 0 that it does not exist.
@@ -209,22 +287,21 @@ pub(super) fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     }
 }
 
-pub(super) fn put_op(key: &Bytes, value: Bytes, lease: i64) -> pb::RequestOp {
-    let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
+/// A transaction that makes a put if all conditions hold.
+pub(super) fn put_if(compare: Vec<pb::Compare>, put: pb::PutRequest) -> pb::TxnRequest {
+    pb::TxnRequest { compare, success: vec![put_op(put)], failure: Vec::new() }
+}
+
+fn put_op(put: pb::PutRequest) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestPut(put)) }
 }
 
-pub(super) fn range_op(range: pb::RangeRequest) -> pb::RequestOp {
+fn range_op(range: pb::RangeRequest) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestRange(range)) }
 }
 
-pub(super) fn delete_op(key: &Bytes) -> pb::RequestOp {
-    let delete = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
-    pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) }
-}
-
 /// The first key-value pair that one operation of a transaction has read.
-pub(super) fn first_key_value(response: &pb::TxnResponse, op: usize) -> Option<&KeyValue> {
+fn first_key_value(response: &pb::TxnResponse, op: usize) -> Option<&KeyValue> {
     match &response.responses.get(op)?.response {
         Some(Response::ResponseRange(range)) => range.kvs.first(),
         _ => None,

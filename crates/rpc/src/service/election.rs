@@ -12,12 +12,11 @@ use api::v3electionpb::{
 use api::{Code, Error, Status};
 use bytes::Bytes;
 
-use super::concurrency::{self, Client, FirstKeyValue};
+use super::concurrency::{self, Client, FirstKeyValue, NO_REVISION, Win};
 use super::spawn::{self, ResponseSender};
 use super::{Next, Result, decode_for_voter};
 use crate::call::CallInfo;
 use crate::reactor_state::ReactorState;
-use crate::task::Cancelled;
 
 /// `Campaign`: returns when the client has become the leader.
 pub(crate) fn campaign(
@@ -26,8 +25,14 @@ pub(crate) fn campaign(
     request: &[u8],
 ) -> Result<Next> {
     let request: CampaignRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |internal_client, cancelled| {
-        run_campaign(Client::new(internal_client), cancelled, request)
+    Ok(spawn::unary(reactor, call, |internal_client, cancelled| async move {
+        let CampaignRequest { name, lease, value } = request;
+        let won =
+            concurrency::contend(Client::new(internal_client), cancelled, &name, lease, value);
+        let Win { key, lease, create_revision, first_header, .. } =
+            won.await?.ok_or(Status::fixed(Code::Unknown, "election: session is expired"))?;
+        let leader = LeaderKey { name, key, rev: create_revision, lease };
+        Ok(CampaignResponse { header: Some(first_header), leader: Some(leader) })
     }))
 }
 
@@ -40,8 +45,8 @@ pub(crate) fn proclaim(
     let request: ProclaimRequest = decode_for_voter(reactor, request)?;
     Ok(spawn::unary(reactor, call, |internal_client, _| async move {
         let client = Client::new(internal_client);
-        let leader = leader_key(&client, request.leader).await?;
-        let header = proclaim_value(&client, &leader, request.value).await?;
+        let leader = request.leader.ok_or(Error::MissingLeaderKey)?;
+        let header = proclaim_value(&client, leader, request.value).await?;
         Ok(ProclaimResponse { header: Some(header) })
     }))
 }
@@ -51,8 +56,7 @@ pub(crate) fn leader(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     let request: LeaderRequest = decode_for_voter(reactor, request)?;
     Ok(spawn::unary(reactor, call, |internal_client, _| async move {
         let prefix = concurrency::prefix_of(&request.name);
-        let oldest =
-            Client::new(internal_client).range(&concurrency::first_created(&prefix)).await?;
+        let oldest = Client::new(internal_client).winner(&prefix).await?;
         match oldest.kv {
             Some(kv) => Ok(LeaderResponse { header: Some(oldest.header), kv: Some(kv) }),
             None => Err(Error::ElectionNoLeader.into()),
@@ -67,7 +71,7 @@ pub(crate) fn observe(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
         let prefix = concurrency::prefix_of(&request.name);
         let client = Client::new(internal_client);
         // If the first read fails, the stream ends as if it had succeeded, as in etcd.
-        let Ok(oldest) = client.range(&concurrency::first_created(&prefix)).await else { return };
+        let Ok(oldest) = client.winner(&prefix).await else { return };
         // DIFF(etcd): etcd hides later errors, too.
         if let Err(status) = observe_leaders(&client, &prefix, oldest, &messages).await {
             messages.fail(status).await;
@@ -78,100 +82,37 @@ pub(crate) fn observe(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
 /// `Resign`: deletes the leader's key.
 pub(crate) fn resign(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: ResignRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |internal_client, _| async move {
+    Ok(spawn::unary(reactor, call, |internal_client, cancelled| async move {
         let client = Client::new(internal_client);
-        let leader = leader_key(&client, request.leader).await?;
-        let header = delete_leader_key(&client, &leader.key, leader.rev).await?;
+        let leader = request.leader.ok_or(Error::MissingLeaderKey)?;
+        let header = client.release(cancelled, &leader.key, Some(leader.rev)).await?;
         Ok(ResignResponse { header: Some(header) })
     }))
 }
 
-/// The key that a leader names in its request, with the lease of its session.
-async fn leader_key(client: &Client, leader: Option<LeaderKey>) -> Result<LeaderKey> {
-    let mut leader = leader.ok_or(Error::MissingLeaderKey)?;
-    leader.lease = client.session(leader.lease).await?;
-    Ok(leader)
-}
-
-async fn run_campaign(
-    client: Client,
-    mut cancelled: Cancelled,
-    request: CampaignRequest,
-) -> Result<CampaignResponse> {
-    let lease = client.session(request.lease).await?;
-    let prefix = concurrency::prefix_of(&request.name);
-    let key = concurrency::key_of(&prefix, lease);
-    let response = client
-        .txn(&pb::TxnRequest {
-            compare: vec![concurrency::created_at(&key, 0)],
-            success: vec![concurrency::put_op(&key, request.value.clone(), lease)],
-            failure: vec![concurrency::range_op(concurrency::get(&key))],
-        })
-        .await?;
-    let header = response.header.unwrap_or_default();
-    let mut leader = LeaderKey { name: request.name, key, rev: header.revision, lease };
-    if !response.succeeded {
-        // This lease has campaigned before, and may already be the leader.
-        let kv = concurrency::first_key_value(&response, 0).cloned().unwrap_or_default();
-        leader.rev = kv.create_revision;
-        if kv.value != request.value
-            && let Err(status) = proclaim_value(&client, &leader, request.value).await
-        {
-            let _ = delete_leader_key(&client, &leader.key, leader.rev).await;
-            return Err(status);
-        }
-    }
-    let status = tokio::select! {
-        result = client.wait_for_predecessors(&prefix, &leader.key, leader.rev) => match result {
-            Ok(Some(_)) => return Ok(CampaignResponse { header: Some(header), leader: Some(leader) }),
-            Ok(None) => return Err(Status::fixed(Code::Unknown, "election: session is expired")),
-            // An earlier call has created the key, and its client may rely on being the leader.
-            Err(status) if !response.succeeded => return Err(status),
-            // DIFF(etcd): etcd leaves the key, which then leads although its client was told
-            // otherwise.
-            Err(status) => status,
-        },
-        () = cancelled.wait() => Error::ContextCanceled.into(),
-    };
-    let _ = delete_leader_key(&client.for_cleanup(), &leader.key, leader.rev).await;
-    Err(status)
-}
-
-/// Changes the value of a leader's key, unless the key was deleted or created again.
+/// Changes the value of a leader's key, unless the key was deleted or created again, or does not
+/// lead.
+// DIFF(etcd): etcd also accepts a candidate that waits, creates the key for the revision 0, and
+// moves it to a new lease that nobody renews if the request names none.
 async fn proclaim_value(
     client: &Client,
-    leader: &LeaderKey,
+    leader: LeaderKey,
     value: Bytes,
 ) -> Result<pb::ResponseHeader> {
-    // A missing key compares as created at revision 0, and none as created before that.
-    // DIFF(etcd): etcd creates the key for a caller that names no revision, who may then lead.
-    let revision = if leader.rev == 0 { -1 } else { leader.rev };
-    let response = client
-        .txn(&pb::TxnRequest {
-            compare: vec![concurrency::created_at(&leader.key, revision)],
-            success: vec![concurrency::put_op(&leader.key, value, leader.lease)],
-            failure: Vec::new(),
-        })
-        .await?;
+    let LeaderKey { key, rev, lease, .. } = leader;
+    let create_revision = if rev == 0 { NO_REVISION } else { rev };
+    // A key that has no predecessor never gets one.
+    if let Some(slash) = key.iter().rposition(|byte| *byte == b'/')
+        && client.predecessor(&key.slice(..=slash), create_revision).await?.kv.is_some()
+    {
+        return Err(Error::ElectionNotLeader.into());
+    }
+    let compare = vec![concurrency::created_at(&key, create_revision)];
+    let put = pb::PutRequest { key, value, lease, ignore_lease: lease == 0, ..Default::default() };
+    let response = client.txn(&concurrency::put_if(compare, put)).await?;
     if !response.succeeded {
         return Err(Error::ElectionNotLeader.into());
     }
-    Ok(response.header.unwrap_or_default())
-}
-
-/// Deletes a leader's key, unless the key was deleted or created again.
-async fn delete_leader_key(
-    client: &Client,
-    key: &Bytes,
-    revision: i64,
-) -> Result<pb::ResponseHeader> {
-    let response = client
-        .txn(&pb::TxnRequest {
-            compare: vec![concurrency::created_at(key, revision)],
-            success: vec![concurrency::delete_op(key)],
-            failure: Vec::new(),
-        })
-        .await?;
     Ok(response.header.unwrap_or_default())
 }
 
@@ -209,7 +150,7 @@ async fn observe_leaders(
             }
         }
         drop(watch);
-        oldest = client.range(&concurrency::first_created(prefix)).await?;
+        oldest = client.winner(prefix).await?;
     }
 }
 
@@ -222,8 +163,9 @@ async fn wait_for_first_put(
     let mut watch = client.watch(prefix.clone(), prefix_end(prefix), revision).await;
     loop {
         let response = watch.next().await?;
-        let put = response.events.into_iter().find(|event| event.r#type() == EventType::Put);
-        if let Some(kv) = put.and_then(|event| event.kv) {
+        let puts = response.events.into_iter().filter(|event| event.r#type() == EventType::Put);
+        let mut kvs = puts.filter_map(|event| event.kv);
+        if let Some(kv) = kvs.find(|kv| concurrency::is_contender(prefix, &kv.key)) {
             let header = response.header.unwrap_or_default();
             return Ok((pb::ResponseHeader { revision: kv.mod_revision, ..header }, kv));
         }

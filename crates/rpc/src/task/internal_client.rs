@@ -81,6 +81,8 @@ pub(crate) enum InternalCallCommand {
         is_speculative: bool,
         pauses: mpsc::UnboundedSender<Pause>,
     },
+    /// Send the request of a write. `listener` gets its outcome if that comes after the RPC's end.
+    Write { call: CallKey, request: Bytes, listener: oneshot::Sender<apply::Outcome> },
     /// There is capacity for the response of an RPC that has paused.
     Resume { call: CallKey, is_speculative: bool },
     /// Send another request. `ready_for_more` is signalled when the next may follow.
@@ -129,18 +131,29 @@ impl InternalClient {
         Self { credentials, step_of: Some(call), ..self.clone() }
     }
 
-    /// Returns a client for steps that roll back earlier ones of this client; see
-    /// [`Credentials::for_rollback`].
+    /// Returns a client for steps that only undo what earlier ones of this client have written.
+    /// They run as root, like the expiry of a lease, because the user may have lost the permission.
     pub(crate) fn for_rollback(&self) -> Self {
-        Self {
-            credentials: self.credentials.clone().map(Credentials::for_rollback),
-            ..self.clone()
-        }
+        let root = Credentials::CommonName(auth::ROOT.into());
+        Self { credentials: Some(Arc::new(root)), ..self.clone() }
     }
 
     /// Makes an RPC with one request and one response, both without gRPC framing.
     pub(crate) async fn unary(&self, origin: Origin, request: Bytes) -> Result<Bytes, Status> {
         let mut responses = self.open(origin, Some(request));
+        responses.next().await.unwrap_or(Err(Error::Stopped.into()))
+    }
+
+    /// Like [`InternalClient::unary`], for a write. If the RPC times out and the write is applied
+    /// nevertheless, `listener` gets the outcome. It is dropped once that is ruled out.
+    pub(crate) async fn write(
+        &self,
+        rpc: Rpc,
+        request: Bytes,
+        listener: oneshot::Sender<apply::Outcome>,
+    ) -> Result<Bytes, Status> {
+        let mut responses = self.open(Origin::Internal(rpc), None);
+        self.send(InternalCallCommand::Write { call: responses.call, request, listener });
         responses.next().await.unwrap_or(Err(Error::Stopped.into()))
     }
 

@@ -268,6 +268,7 @@ async fn waiters_and_observers_are_rejected_when_their_user_loses_the_right() {
             queue.revoke(1).await;
             assert_eq!(waiter.result().await.code, 2, "{path}, {loss}");
             assert_eq!(observer.next_bytes().await.expect_err("refused").code, 2, "{loss}");
+            queue.wait_for_keys(0).await;
         }
     }
 }

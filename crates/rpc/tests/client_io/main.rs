@@ -3,6 +3,7 @@
 
 mod access;
 mod admission;
+mod answers;
 mod auth;
 mod client;
 mod deadlines;
@@ -17,6 +18,7 @@ mod http_fair_shares;
 mod keep_alives;
 mod leaderless;
 mod limits;
+mod lock_retries;
 mod locks;
 mod member;
 mod members;

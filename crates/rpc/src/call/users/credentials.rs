@@ -18,7 +18,7 @@ const GATEWAY_HEADER: &str = "grpcgateway-accept";
 pub(crate) enum Credentials {
     /// A token.
     Token(Box<[u8]>),
-    /// The common name in its verified certificate.
+    /// The common name in its verified certificate, or the user as whom the server itself acts.
     CommonName(Arc<str>),
     /// The token of an RPC that the server executes as several internal steps, and the user that it
     /// resolved to in one of them.
@@ -63,17 +63,6 @@ impl Credentials {
             }
             Self::CommonName(_) | Self::Delegated { .. } => self,
         }
-    }
-
-    /// The credentials for a step that rolls back an earlier one. They remain valid after a
-    /// password change.
-    pub(crate) fn for_rollback(self: Arc<Self>) -> Arc<Self> {
-        if let Self::Delegated { user, .. } = &*self
-            && let Some(user) = user.get()
-        {
-            return Arc::new(Self::CommonName(Arc::clone(&user.name)));
-        }
-        self
     }
 
     pub(super) fn len(&self) -> usize {
