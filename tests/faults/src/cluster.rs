@@ -21,6 +21,12 @@ pub(super) const WAIT: Wait = Wait::new(TIMEOUT).every(POLL_INTERVAL);
 /// The timeout for one request to a member.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Connects to a member, with retries.
+pub(super) async fn connect(address: &Address) -> Result<Channel, String> {
+    let attempt = async || Channel::connect_to(address).await.map_err(String::from);
+    WAIT.until_async("a connection", attempt).await
+}
+
 /// A cluster, and what can be done to it.
 pub(super) struct FaultyCluster {
     /// With proxies, a member's peer port is that of its proxy.
@@ -58,6 +64,22 @@ impl FaultyCluster {
         self.members().into_iter().filter(|member| !excluded.contains(member)).collect()
     }
 
+    /// The members that run the binary under test, and not etcd's.
+    pub(super) fn our_members(&self) -> Vec<usize> {
+        let is_ours =
+            |member: &usize| self.processes.nodes[*member].plan.binary == self.processes.binary;
+        self.members().into_iter().filter(is_ours).collect()
+    }
+
+    pub(super) fn has_users(&self) -> bool {
+        self.access.has_users()
+    }
+
+    /// The address of a member, for a client that may do anything.
+    pub(super) fn root_address(&self, member: usize) -> Address {
+        self.access.operator(self.processes.endpoint(member))
+    }
+
     /// The address of a member, for a client that reads and writes.
     pub(super) fn address(&self, member: usize) -> Address {
         self.access.writer(self.processes.endpoint(member))
@@ -93,11 +115,8 @@ impl FaultyCluster {
     /// Gives further flags to the members that run this cluster's binary, and so not to those of
     /// etcd.
     pub(super) fn add_quorate_flags(&mut self, flags: &[String]) {
-        let quorate = self.processes.binary.clone();
-        for node in &mut self.processes.nodes {
-            if node.plan.binary == quorate {
-                node.plan.flags.extend_from_slice(flags);
-            }
+        for member in self.our_members() {
+            self.processes.nodes[member].plan.flags.extend_from_slice(flags);
         }
     }
 
@@ -189,8 +208,7 @@ impl FaultyCluster {
             return Ok(());
         }
         self.leader(&self.members()).await?;
-        let address = self.access.operator(self.processes.endpoint(0));
-        let channel = Channel::connect_to(&address).await?;
+        let channel = Channel::connect_to(&self.root_address(0)).await?;
         access::create_users(&channel).await.map_err(|e| format!("no users: {e}"))
     }
 
@@ -201,8 +219,7 @@ impl FaultyCluster {
         method: &str,
         request: &impl prost::Message,
     ) -> Result<A, String> {
-        let address = self.access.operator(self.processes.endpoint(member));
-        let response = grpc::call(address, method, request, CALL_TIMEOUT).await;
+        let response = grpc::call(self.root_address(member), method, request, CALL_TIMEOUT).await;
         response.ok_or("no answer in time")?.map_err(|why| format!("/etcdserverpb.{method}: {why}"))
     }
 

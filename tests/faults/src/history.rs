@@ -6,17 +6,25 @@
 //!
 //! ```text
 //! change REVISION KEY VALUE|- CREATED VERSION
-//! call BEGIN END|- OPERATION [-> REVISION ANSWER]
+//! call BEGIN END|- [nested]... OPERATION [-> REVISION ANSWER | -> rejected]
 //! heard WATCHER HEADER [REVISION KEY VALUE|- CREATED VERSION [PREVIOUS]; ...]
-//! lease ID BEGIN OPERATION [-> END TTL]
+//! lease ID BEGIN OPERATION [-> END TTL | -> END failed CAUSE]
+//! user NAME revoked END REVISION
+//! user NAME calls MEMBER BEGIN ACTION [-> REVISION]
+//! user NAME watches MEMBER STATE [REVISION]...
+//! calm TIME
 //! steady
 //! ```
 
 pub(crate) mod leases;
+pub(crate) mod lists;
+pub(crate) mod permissions;
 
 use std::fmt::{self, Write as _};
 
 use self::leases::LeaseCall;
+use self::lists::List;
+use self::permissions::UserRecord;
 
 /// A version of a key in the store, or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +70,17 @@ pub(crate) enum Operation {
         at: Option<i64>,
         is_linearizable: bool,
     },
+    List(List),
+    /// A transaction that only compares the key with `expected`.
+    Compare {
+        key: String,
+        expected: Option<u64>,
+    },
+    /// A transaction that puts the key, and then has an operation that must fail.
+    Invalid {
+        key: String,
+        value: u64,
+    },
 }
 
 /// One key, or all keys with a prefix.
@@ -88,6 +107,10 @@ pub(crate) enum Reply {
     Deleted(Option<u64>),
     /// The rows that a read has found, or a conditional call whose condition did not hold.
     Found(Vec<Change>),
+    /// The rows of a list, the number of keys in its range, and whether the limit has left out any.
+    Listed { rows: Vec<Change>, count: usize, has_more: bool },
+    /// Whether a comparison held.
+    Compared(bool),
 }
 
 /// A call. Times are in nanoseconds since the scenario began.
@@ -97,6 +120,10 @@ pub(crate) struct Call {
     /// The end; `u64::MAX` if it is not known whether the call took effect.
     pub(crate) end: u64,
     pub(crate) operation: Operation,
+    /// The number of transactions in which the operation is nested.
+    pub(crate) depth: usize,
+    /// Whether it has failed with an error which says that it had no effect.
+    pub(crate) is_rejected: bool,
     /// The response, with the revision in its header.
     pub(crate) response: Option<(i64, Reply)>,
 }
@@ -123,6 +150,9 @@ pub(crate) struct CallHistory {
     pub(crate) calls: Vec<Call>,
     pub(crate) watchers: Vec<WatchHistory>,
     pub(crate) lease_calls: Vec<LeaseCall>,
+    pub(crate) users: Vec<UserRecord>,
+    /// When all faults were over, and all members served again.
+    pub(crate) calm_at: Option<u64>,
     /// Whether all members could reach each other all the time. Then a lease must last as long as
     /// keep-alives are sent.
     pub(crate) is_steady: bool,
@@ -156,6 +186,9 @@ impl fmt::Display for Operation {
             }
             Self::Delete { key } => write!(out, "delete {key}"),
             Self::Drop { key, expected } => write!(out, "drop {key} {expected}"),
+            Self::List(list) => write!(out, "list {list}"),
+            Self::Compare { key, expected } => write!(out, "compare {key} {}", Value(*expected)),
+            Self::Invalid { key, value } => write!(out, "invalid {key} {value}"),
             Self::Read { keys, at, is_linearizable } => {
                 let token = if *is_linearizable { "read" } else { "peek" };
                 match keys {
@@ -173,21 +206,24 @@ impl fmt::Display for Operation {
 
 impl fmt::Display for Call {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { begin, end, operation, response } = self;
-        write!(out, "{begin} ")?;
-        match end {
-            &u64::MAX => write!(out, "- {operation}")?,
-            end => write!(out, "{end} {operation}")?,
+        let Self { begin, end, operation, depth, is_rejected, response } = self;
+        let end = Value(Some(*end).filter(|end| *end != u64::MAX));
+        write!(out, "{begin} {end} {}{operation}", "nested ".repeat(*depth))?;
+        if *is_rejected {
+            return out.write_str(" -> rejected");
         }
+        let join =
+            |rows: &[Change]| rows.iter().map(Change::to_string).collect::<Vec<_>>().join("; ");
         let Some((revision, response)) = response else { return Ok(()) };
         write!(out, " -> {revision} ")?;
         match response {
             Reply::Written => out.write_str("written"),
             Reply::Deleted(value) => write!(out, "deleted {}", Value(*value)),
-            Reply::Found(rows) => {
-                let rows: Vec<String> = rows.iter().map(Change::to_string).collect();
-                write!(out, "found {}", rows.join("; "))
+            Reply::Found(rows) => write!(out, "found {}", join(rows)),
+            Reply::Listed { rows, count, has_more } => {
+                write!(out, "{} {count} {}", if *has_more { "some" } else { "all" }, join(rows))
             }
+            Reply::Compared(holds) => write!(out, "{holds}"),
         }
     }
 }
@@ -224,6 +260,12 @@ impl CallHistory {
         for call in &self.lease_calls {
             let _ = writeln!(text, "lease {call}");
         }
+        for record in &self.users {
+            let _ = writeln!(text, "user {record}");
+        }
+        if let Some(time) = self.calm_at {
+            let _ = writeln!(text, "calm {time}");
+        }
         if self.is_steady {
             text.push_str("steady\n");
         }
@@ -250,6 +292,8 @@ impl CallHistory {
             "change" => self.changes.push(parse_change(&tokens(rest))?),
             "call" => self.calls.push(parse_call(rest)?),
             "lease" => self.lease_calls.push(LeaseCall::parse(&tokens(rest))?),
+            "user" => self.users.push(UserRecord::parse(&tokens(rest))?),
+            "calm" => self.calm_at = Some(rest.parse().ok()?),
             "steady" => self.is_steady = true,
             "heard" => {
                 let (name, rest) = rest.split_once(' ')?;
@@ -270,6 +314,11 @@ impl CallHistory {
 
 fn tokens(text: &str) -> Vec<&str> {
     text.split_whitespace().collect()
+}
+
+/// The variant that is written with this name.
+fn parse_variant<T: Copy + fmt::Debug>(variants: &[T], name: &str) -> Option<T> {
+    variants.iter().copied().find(|variant| format!("{variant:?}") == name)
 }
 
 fn parse_value(token: &str) -> Option<Option<u64>> {
@@ -294,7 +343,9 @@ fn parse_call(text: &str) -> Option<Call> {
     };
     let tokens = tokens(request);
     let [begin, end, operation @ ..] = tokens.as_slice() else { return None };
-    let response = match response {
+    let depth = operation.iter().take_while(|token| **token == "nested").count();
+    let is_rejected = response == Some("rejected");
+    let response = match response.filter(|_| !is_rejected) {
         Some(response) => {
             let (revision, rest) = response.split_once(' ')?;
             Some((revision.parse().ok()?, parse_answer(rest)?))
@@ -304,7 +355,9 @@ fn parse_call(text: &str) -> Option<Call> {
     Some(Call {
         begin: begin.parse().ok()?,
         end: if *end == "-" { u64::MAX } else { end.parse().ok()? },
-        operation: parse_operation(operation)?,
+        operation: parse_operation(&operation[depth..])?,
+        depth,
+        is_rejected,
         response,
     })
 }
@@ -324,6 +377,13 @@ fn parse_operation(tokens: &[&str]) -> Option<Operation> {
         ["delete", key] => Operation::Delete { key: owned(key) },
         ["drop", key, expected] => {
             Operation::Drop { key: owned(key), expected: expected.parse().ok()? }
+        }
+        ["list", list @ ..] => Operation::List(List::parse(list)?),
+        ["compare", key, expected] => {
+            Operation::Compare { key: owned(key), expected: parse_value(expected)? }
+        }
+        ["invalid", key, value] => {
+            Operation::Invalid { key: owned(key), value: value.parse().ok()? }
         }
         [token @ ("read" | "peek"), keys, rest @ ..] => Operation::Read {
             keys: match keys.strip_suffix('*') {
@@ -346,12 +406,19 @@ fn parse_answer(text: &str) -> Option<Reply> {
     Some(match token {
         "written" => Reply::Written,
         "deleted" => Reply::Deleted(parse_value(rest)?),
-        "found" => {
-            let rows = rest.split("; ").filter(|row| !row.is_empty());
-            Reply::Found(rows.map(|row| parse_change(&tokens(row))).collect::<Option<_>>()?)
+        "found" => Reply::Found(parse_rows(rest)?),
+        "some" | "all" => {
+            let (count, rows) = rest.split_once(' ').unwrap_or((rest, ""));
+            let has_more = token == "some";
+            Reply::Listed { rows: parse_rows(rows)?, count: count.parse().ok()?, has_more }
         }
-        _ => return None,
+        _ => Reply::Compared(text.parse().ok()?),
     })
+}
+
+fn parse_rows(text: &str) -> Option<Vec<Change>> {
+    let rows = text.split("; ").filter(|row| !row.is_empty());
+    rows.map(|row| parse_change(&tokens(row))).collect()
 }
 
 fn parse_watch_message(text: &str) -> Option<WatchMessage> {

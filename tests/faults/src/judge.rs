@@ -2,55 +2,93 @@
 //!
 //! The changes in the store at the end are the order of all writes. Every response must fit this
 //! order at the revision in its header, and revisions must grow with time. In addition, the calls
-//! on each key must be linearizable, which is checked without the help of revisions. Leases and
-//! locks have checks of their own.
+//! on each key must be linearizable, which is checked without the help of revisions. Leases,
+//! locks and permissions have checks of their own.
 
 mod leases;
+mod lists;
+mod locks;
+mod permissions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use sim::check::linearizability::{self, RegisterOp};
 
 use super::history::leases::{LeaseOperation, OTHER_KEYS};
 use super::history::{Call, CallHistory, Change, Operation, Reply, WatchHistory};
 
+/// How long a cluster that serves may take to do what it must do eventually.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
 /// The result of checking a history.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckResult {
-    pub(crate) violations: Vec<String>,
-    /// The number of calls with a response, and without one.
+    pub(crate) violations: Vec<Violation>,
+    /// The number of calls with a response, with a rejection, and with neither.
     pub(crate) responses: usize,
+    pub(crate) rejections: usize,
     pub(crate) unknown: usize,
-    /// The number of events that watchers have received.
+    /// The number of events and of progress notifications that watchers have received.
     pub(crate) events: usize,
+    pub(crate) notifications: usize,
     /// The number of keep-alives that were answered, and of locks that were granted.
     pub(crate) keep_alives: usize,
     pub(crate) locks: usize,
 }
 
+/// A violation, and the checker that has found it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Violation {
+    pub(crate) checker: &'static str,
+    pub(crate) text: String,
+}
+
+type Check = fn(&mut Checker<'_>);
+
+/// The checkers with the names that `docs/reference/guarantees.md` uses. The first one builds the
+/// model for the others.
+const CHECKERS: [(&str, Check); 9] = [
+    ("changes", |checker| {
+        checker.check_changes();
+        checker.check_attribution();
+    }),
+    ("rejections", |checker| checker.check_rejections()),
+    ("responses", |checker| checker.check_responses()),
+    ("order", |checker| checker.check_time()),
+    ("linearizability", |checker| checker.check_keys()),
+    ("watches", |checker| {
+        for watcher in &checker.history.watchers {
+            checker.check_watcher(watcher);
+        }
+    }),
+    ("leases", |checker| checker.check_leases()),
+    ("locks", |checker| checker.check_locks()),
+    ("permissions", |checker| checker.check_permissions()),
+];
+
 /// Checks a whole history, which begins with an empty store at revision 1.
 pub(crate) fn check_history(history: &CallHistory) -> CheckResult {
     let has_response = |call: &&Call| call.response.is_some();
-    let mut checker = Checker { history, rows: BTreeMap::new(), violations: Vec::new() };
-    checker.check_changes();
-    checker.check_attribution();
-    checker.check_responses();
-    checker.check_time();
-    checker.check_keys();
-    let mut events = 0;
-    for watcher in &history.watchers {
-        checker.check_watcher(watcher);
-        events += watcher.messages.iter().map(|message| message.events.len()).sum::<usize>();
+    let mut checker = Checker { history, rows: BTreeMap::new(), reports: Vec::new() };
+    let mut violations = Vec::new();
+    for (name, check) in CHECKERS {
+        check(&mut checker);
+        violations.extend(checker.reports.drain(..).map(|text| Violation { checker: name, text }));
     }
-    checker.violations.extend(leases::check_history(history));
+    let messages = history.watchers.iter().flat_map(|watcher| &watcher.messages);
+    let responses = history.calls.iter().filter(has_response).count();
+    let rejections = history.calls.iter().filter(|call| call.is_rejected).count();
     let answered = || history.lease_calls.iter().filter(|call| call.response.is_some());
     CheckResult {
         keep_alives: answered().filter(|call| call.operation == LeaseOperation::Renew).count(),
         locks: answered().filter(|call| matches!(call.operation, LeaseOperation::Lock(_))).count(),
-        responses: history.calls.iter().filter(has_response).count(),
-        unknown: history.calls.iter().filter(|call| call.response.is_none()).count(),
-        events,
-        violations: checker.violations,
+        responses,
+        rejections,
+        unknown: history.calls.len() - responses - rejections,
+        events: messages.clone().map(|message| message.events.len()).sum(),
+        notifications: messages.filter(|message| message.events.is_empty()).count(),
+        violations,
     }
 }
 
@@ -58,12 +96,12 @@ struct Checker<'a> {
     history: &'a CallHistory,
     /// The changes of each key, by revision.
     rows: BTreeMap<&'a str, Vec<&'a Change>>,
-    violations: Vec<String>,
+    reports: Vec<String>,
 }
 
 impl<'a> Checker<'a> {
     fn report(&mut self, what: String) {
-        self.violations.push(what);
+        self.reports.push(what);
     }
 
     /// Checks that there is no gap between revisions, and that each row follows from the previous
@@ -103,6 +141,28 @@ impl<'a> Checker<'a> {
         rows[..count].last().copied().filter(|row| row.value.is_some())
     }
 
+    /// The rows of some keys at a revision, in the order of the keys.
+    fn rows_at(&self, is_in_range: impl Fn(&str) -> bool, revision: i64) -> Vec<&'a Change> {
+        let keys = self.rows.keys().filter(|key| is_in_range(key));
+        keys.filter_map(|key| self.row(key, revision)).collect()
+    }
+
+    /// The highest revision that the store is known to have reached before a time.
+    fn revision_before(&self, time: u64) -> Option<i64> {
+        let earlier = self.history.calls.iter().filter(|call| call.end < time);
+        earlier.filter_map(|call| call.response.as_ref().map(|(revision, _)| *revision)).max()
+    }
+
+    /// The lowest revision that the store is known to have reached only after a time.
+    fn revision_after(&self, time: u64) -> Option<i64> {
+        let later = self.history.calls.iter().filter(|call| call.begin > time);
+        let written = later.filter_map(|call| match call.response {
+            Some((revision, Reply::Written)) => Some(revision),
+            _ => None,
+        });
+        written.min()
+    }
+
     /// The change of a key at a revision.
     fn change(&self, key: &str, revision: i64) -> Option<&'a Change> {
         let rows = self.rows.get(key)?;
@@ -122,13 +182,16 @@ impl<'a> Checker<'a> {
         let mut deleted = BTreeSet::new();
         for call in &self.history.calls {
             match &call.operation {
-                Operation::Put { key, value } | Operation::Swap { key, value, .. } => {
+                Operation::Put { key, value }
+                | Operation::Swap { key, value, .. }
+                | Operation::Invalid { key, value } => {
                     values.insert((key.as_str(), *value));
                 }
                 Operation::Pair { keys, value } => {
                     values.extend(keys.iter().map(|key| (key.as_str(), *value)));
                 }
                 Operation::Delete { key } | Operation::Drop { key, .. } => match &call.response {
+                    None if call.is_rejected => {}
                     None => *deletions.entry(key).or_default() += 1,
                     Some((revision, Reply::Deleted(Some(_)))) => {
                         if !deleted.insert((key.as_str(), *revision)) {
@@ -137,7 +200,7 @@ impl<'a> Checker<'a> {
                     }
                     Some(_) => {}
                 },
-                Operation::Read { .. } => {}
+                Operation::Read { .. } | Operation::List(_) | Operation::Compare { .. } => {}
             }
         }
         for change in &self.history.changes {
@@ -160,6 +223,17 @@ impl<'a> Checker<'a> {
             self.report(format!(
                 "the deletion of {key} at {revision} was acknowledged, and is lost"
             ));
+        }
+    }
+
+    /// Checks that no part of a rejected or invalid write was applied. A rejected deletion is
+    /// found as one that was not asked for.
+    fn check_rejections(&mut self) {
+        for call in &self.history.calls {
+            let must_fail = call.is_rejected || matches!(call.operation, Operation::Invalid { .. });
+            if must_fail && let Some(revision) = self.commit_revision(call) {
+                self.report(format!("rejected, but applied at {revision}: call {call}"));
+            }
         }
     }
 
@@ -225,6 +299,22 @@ impl<'a> Checker<'a> {
                 }
                 self.check_rows(rows, |key| keys.contains(key), at.unwrap_or(revision))
             }
+            (Operation::List(list), Reply::Listed { rows, count, has_more }) => {
+                if list.at > revision {
+                    return Err("an answer from the future".to_owned());
+                }
+                let at = if list.at == 0 { revision } else { list.at };
+                let stored = self.rows_at(|key| key.starts_with(&list.prefix), at);
+                lists::check(list, stored, rows, *count, *has_more)
+            }
+            (Operation::Compare { key, expected }, Reply::Compared(holds)) => {
+                let actual = now(key);
+                if *holds == (actual == *expected) {
+                    Ok(())
+                } else {
+                    Err(format!("it holds {actual:?}"))
+                }
+            }
             _ => Err("an answer to another question".to_owned()),
         }
     }
@@ -235,8 +325,7 @@ impl<'a> Checker<'a> {
         is_in_range: impl Fn(&str) -> bool,
         revision: i64,
     ) -> Result<(), String> {
-        let keys = self.rows.keys().filter(|key| is_in_range(key));
-        let expected: Vec<&Change> = keys.filter_map(|key| self.row(key, revision)).collect();
+        let expected = self.rows_at(is_in_range, revision);
         if expected.iter().copied().eq(actual) {
             return Ok(());
         }
@@ -282,11 +371,12 @@ impl<'a> Checker<'a> {
         match &call.operation {
             Operation::Put { key, value }
             | Operation::Swap { key, value, .. }
+            | Operation::Invalid { key, value }
             | Operation::Pair { keys: [key, _], value } => self.written(key, *value),
             Operation::Delete { .. } | Operation::Drop { .. } => {
                 call.response.as_ref().map(|(revision, _)| *revision)
             }
-            Operation::Read { .. } => None,
+            Operation::Read { .. } | Operation::List(_) | Operation::Compare { .. } => None,
         }
     }
 
@@ -354,6 +444,13 @@ impl<'a> Checker<'a> {
             (Operation::Drop { key, expected }, Some(_)) => {
                 vec![(key, RegisterOp::Swap(Some(*expected), None, Some(Ok(()))))]
             }
+            (Operation::Compare { key, expected }, Some(Reply::Compared(true))) => {
+                vec![(key, RegisterOp::Read(*expected))]
+            }
+            (Operation::Compare { key, expected }, Some(Reply::Compared(false))) => {
+                vec![(key, RegisterOp::ReadOtherThan(*expected))]
+            }
+            _ if call.is_rejected => Vec::new(),
             (Operation::Delete { key }, None) if self.is_deleted_by_unknown(key) => {
                 vec![(key, RegisterOp::Write(None))]
             }

@@ -1,4 +1,5 @@
-//! The scenarios about leases: a leader that is slow for longer than a TTL, and leaders of etcd.
+//! The scenarios about leases: a leader that is slow for longer than a TTL, leaders that keep
+//! changing, and leaders of etcd.
 
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use pb::request_op::Request;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{POLL_INTERVAL, TIMEOUT};
-use super::history::leases::OTHER_KEYS;
+use super::history::leases::{LEASE_KEYS, OTHER_KEYS};
 use super::holders::TTL;
+use super::judge::PATIENCE;
 use super::scenario::Scenario;
 
 /// The flag that allows the transactions of [`Scenario::long_apply`].
@@ -24,8 +26,53 @@ const LONG_APPLY: Duration = TTL.saturating_add(Duration::from_secs(2));
 /// A new leader has just checked its quorum after this time. If it is cut off then, it leads for
 /// almost two more election timeouts.
 const AFTER_QUORUM_CHECK: Duration = Duration::from_millis(1100);
+/// The TTL of a lease that must end although no leader stays for that long.
+const FORGOTTEN_TTL: Duration = Duration::from_secs(6);
+/// How long each of those leaders stays after it has committed some writes, and their number.
+const TENURE: Duration = Duration::from_secs(2);
+const TENURE_REVISIONS: i64 = 10;
+/// The lease is overdue after this many leaders, who have together served for four TTLs.
+const TENURES_MAX: u64 = 4 * FORGOTTEN_TTL.as_secs() / TENURE.as_secs();
 
 impl Scenario {
+    /// Moves or kills the leader again and again, until a lease without keep-alives has ended, or
+    /// the checker can tell that it does not.
+    pub(super) async fn change_leaders(&mut self, is_killed: bool) -> Result<(), String> {
+        let lease = self.holders.grant_without_keep_alives(FORGOTTEN_TTL).await?;
+        for _ in 0..TENURES_MAX {
+            if self.replace_leader(is_killed, lease).await? {
+                return Ok(());
+            }
+        }
+        self.holders.mark_overdue(lease);
+        let overdue_at = Instant::now();
+        loop {
+            let is_last = overdue_at.elapsed() > PATIENCE;
+            if self.replace_leader(is_killed, lease).await? || is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Lets another leader serve for a short time. Returns whether the lease has ended.
+    async fn replace_leader(&mut self, is_killed: bool, lease: i64) -> Result<bool, String> {
+        let (leader, follower) = self.leader_and_follower().await?;
+        if is_killed {
+            self.log_step(&format!("m{leader} is killed"));
+            self.cluster.kill(leader);
+            self.cluster.leader(&self.cluster.others(&[leader])).await?;
+            self.cluster.start(leader).await?;
+        } else {
+            self.make_leader(follower).await?;
+        }
+        self.wait_for_revisions(TENURE_REVISIONS).await?;
+        sleep(TENURE).await;
+        let key = format!("{LEASE_KEYS}{lease}").into();
+        let request = pb::RangeRequest { key, ..Default::default() };
+        let response = self.cluster.call_as_root(follower, "KV/Range", &request).await;
+        Ok(response.is_ok_and(|range: pb::RangeResponse| range.kvs.is_empty()))
+    }
+
     /// Sends ever longer transactions to the leader, until one takes longer to apply than a TTL.
     pub(super) async fn long_apply(&mut self) -> Result<(), String> {
         let address = self.cluster.address(self.leader().await?);

@@ -16,13 +16,16 @@ mod disk;
 mod flood;
 mod full_disks;
 mod gap;
+mod handicaps;
 mod healing;
 mod history;
 mod holders;
 mod judge;
 mod lease_scenarios;
 mod load;
+mod quota;
 mod recorded;
+mod revocations;
 mod scenario;
 mod stories;
 mod watchers;
@@ -55,7 +58,7 @@ const FULL_DISKS: &str = "all-disks-full";
 /// The number of scenarios that run at the same time, because most of each is waiting.
 const PARALLELISM: usize = 2;
 /// The time after which a scenario has failed.
-const SCENARIO_TIMEOUT: Duration = Duration::from_secs(240);
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(480);
 /// With fewer responses, events, keep-alives or locks, a scenario proves nothing.
 const RESPONSES_MIN: usize = 300;
 const EVENTS_MIN: usize = 800;
@@ -359,10 +362,12 @@ fn run_scenario(
 fn summary(report: &Report) -> String {
     let Report { check_result, revisions } = report;
     format!(
-        "{} calls answered, {} unknown, {revisions} revisions, {} events heard, {} renewals, {} locks, {} breaches",
+        "{} calls answered, {} rejected, {} unknown, {revisions} revisions, {} events heard, {} notifications, {} renewals, {} locks, {} breaches",
         check_result.responses,
+        check_result.rejections,
         check_result.unknown,
         check_result.events,
+        check_result.notifications,
         check_result.keep_alives,
         check_result.locks,
         check_result.violations.len()
@@ -370,8 +375,13 @@ fn summary(report: &Report) -> String {
 }
 
 fn check(report: &Report) -> Result<(), String> {
-    const PRINTED_MAX: usize = 5;
+    /// The most violations of one checker that are printed.
+    const PRINTED_MAX: usize = 3;
     let all = &report.check_result.violations;
-    let printed = all[..all.len().min(PRINTED_MAX)].join("\n  ");
+    let groups = all.chunk_by(|one, other| one.checker == other.checker);
+    let first = groups.flat_map(|group| group.iter().take(PRINTED_MAX));
+    let lines: Vec<String> =
+        first.map(|found| format!("{}: {}", found.checker, found.text)).collect();
+    let printed = lines.join("\n  ");
     if all.is_empty() { Ok(()) } else { Err(format!("{} breaches: {printed}", all.len())) }
 }

@@ -13,9 +13,10 @@ use tokio::time::{Instant, sleep};
 use super::calls;
 use super::cluster::{FaultyCluster, POLL_INTERVAL, TIMEOUT, WAIT};
 use super::disk::SmallDisk;
+use super::history::permissions::UserRecord;
 use super::history::{Call, CallHistory, Change, Keys, Operation, WatchHistory, WatchMessage};
 use super::holders::LeaseHolders;
-use super::judge::{self, CheckResult};
+use super::judge::{self, CheckResult, Violation};
 use super::load::Load;
 use super::stories::Kind;
 use super::watchers::{self, Placement, Watcher};
@@ -48,7 +49,9 @@ pub(super) struct Scenario {
     pub(super) disk: Option<SmallDisk>,
     /// The generator for random choices of the scenario.
     pub(super) rng: Rng,
-    holders: LeaseHolders,
+    pub(super) holders: LeaseHolders,
+    /// What the users who have lost their access did.
+    pub(super) users: Vec<UserRecord>,
     name: &'static str,
     is_steady: bool,
     started_at: Instant,
@@ -76,8 +79,9 @@ impl Scenario {
         let mut all = watch_each(&addresses, "at", |member| member == 0);
         let placement = Placement::Rotating(WATCHER_MOVE_INTERVAL);
         all.push(Watcher::start("wanderer".to_owned(), &addresses, placement, true));
-        let load = Load::start(&addresses, kind.padding, seed);
-        let holders = LeaseHolders::start(&addresses, &load.record, Rng::new(!seed));
+        let load = Load::start(&cluster, kind.padding, seed);
+        let holders =
+            LeaseHolders::start(&cluster, &load.record, kind.has_cleanup(), Rng::new(!seed));
         let scenario = Self {
             cluster,
             load,
@@ -86,6 +90,7 @@ impl Scenario {
             disk: None,
             rng: Rng::new(seed),
             holders,
+            users: Vec::new(),
             name: kind.name,
             is_steady: kind.is_steady(),
             started_at,
@@ -141,6 +146,7 @@ impl Scenario {
     /// all watchers must be up to date, and the recorded history is checked.
     pub(super) async fn end(mut self, keep: bool) -> Result<Report, String> {
         self.wait_serving(&self.cluster.members()).await?;
+        let calm_at = Some(self.load.record.now());
         let lease_calls = self.holders.stop().await;
         self.log_step("no lease is renewed any more");
         // The load goes on, because its revisions show when the leases end.
@@ -168,6 +174,8 @@ impl Scenario {
             calls,
             watchers: watch_histories,
             lease_calls,
+            users: self.users,
+            calm_at,
             is_steady: self.is_steady,
         };
         for member in self.cluster.members() {
@@ -176,7 +184,8 @@ impl Scenario {
         let seconds = started_at.elapsed().as_secs_f64();
         eprintln!("faults: {name} {seconds:5.1} s judging");
         let mut check_result = judge::check_history(&history);
-        check_result.violations.extend(invalid_responses);
+        let violation = |text| Violation { checker: "responses", text };
+        check_result.violations.extend(invalid_responses.into_iter().map(violation));
         if keep || !check_result.violations.is_empty() {
             let path = self.dir.join("history.txt");
             fs::write(&path, history.write()).map_err(|e| format!("{}: {e}", path.display()))?;
@@ -249,8 +258,9 @@ async fn read_all(
 ) -> Result<(i64, super::history::Reply), String> {
     let rpc = async {
         let channel = Channel::connect_to(&cluster.address(member)).await?;
-        match calls::call(&channel, &read_all_keys(), 0).await {
+        match calls::call(&channel, &read_all_keys(), 0, 0).await {
             calls::Outcome::Replied(revision, response) => Ok((revision, response)),
+            calls::Outcome::Rejected(error) => Err(error.to_string()),
             calls::Outcome::Unknown(reason) | calls::Outcome::Invalid(reason) => Err(reason),
         }
     };
@@ -265,6 +275,8 @@ async fn last_read(cluster: &FaultyCluster, member: usize) -> Result<Call, Strin
         begin: u64::MAX - 2,
         end: u64::MAX - 1,
         operation: read_all_keys(),
+        depth: 0,
+        is_rejected: false,
         response: Some(response),
     })
 }

@@ -10,19 +10,22 @@ use tokio::time::sleep;
 use super::access::Security;
 use super::cluster::FaultyCluster;
 use super::disk::SmallDisk;
+use super::handicaps::Handicap;
 use super::healing::Loss;
 use super::holders::TTL;
 use super::lease_scenarios::MANY_OPERATIONS;
 use super::scenario::{REVISIONS_TO_SNAPSHOT, Scenario};
 
 /// How long a fault lasts if nothing else ends it. This is longer than an election takes.
-const FAULT_DURATION: Duration = Duration::from_millis(2500);
+pub(super) const FAULT_DURATION: Duration = Duration::from_millis(2500);
 /// The number of faults in a storm.
 const STORM_FAULTS: u64 = 16;
-/// How long each fsync of a stalled disk takes, in microseconds.
-const STALL_US: u64 = 8_000_000;
+/// How long each fsync of a stalled disk takes.
+const STALL: Duration = Duration::from_secs(8);
 /// The size of values if a disk is to be filled, in bytes.
 const LARGE_PADDING: usize = 8 << 10;
+/// The flag with which no follower needs a snapshot.
+const LONG_LOG: &str = "--snapshot-catchup-entries=1000000";
 /// How long a line may take to appear in a log.
 const LOG_WAIT: Wait = Wait::new(Duration::from_secs(40));
 
@@ -65,6 +68,14 @@ enum Fault {
     LongApply,
     /// This many followers need a snapshot.
     Behind(usize),
+    /// A follower falls behind, and users lose their access meanwhile, if there are any.
+    Handicapped(Handicap),
+    /// No leader stays for as long as a lease lives. Each is killed, or else hands over.
+    ChangingLeaders {
+        is_killed: bool,
+    },
+    /// The database reaches its quota.
+    Quota,
     /// Random faults follow each other and overlap.
     Storm,
     /// The leader loses data and heals, and then a follower.
@@ -135,6 +146,15 @@ pub(super) const KINDS: &[Kind] = &[
     Kind { members: 5, ..kind("two-snapshots", Fault::Behind(2)) },
     Kind { members: 5, ..kind("halves", Fault::Halves) },
     Kind { padding: LARGE_PADDING, ..disk("disk-full", Fault::Full) },
+    users(kind("revoke-lagging", Fault::Handicapped(Handicap::Lagging))),
+    users(disk("revoke-stalled", Fault::Handicapped(Handicap::Stalled))),
+    users(kind("revoke-cut-off", Fault::Handicapped(Handicap::CutOff))),
+    users(kind("revoke-deaf", Fault::Handicapped(Handicap::Deaf))),
+    users(kind("revoke-paused", Fault::Handicapped(Handicap::Paused))),
+    kind("lag-follower", Fault::Handicapped(Handicap::Lagging)),
+    kind("move-leaders", Fault::ChangingLeaders { is_killed: false }),
+    kind("kill-leaders", Fault::ChangingLeaders { is_killed: true }),
+    Kind { padding: LARGE_PADDING, ..kind("quota", Fault::Quota) },
     users(kind("storm", Fault::Storm)),
     tls(kind("kill-among-etcd", Fault::KillAmongEtcd)),
     kind("refuse-etcd-leader", Fault::Refuse { is_etcd: true }),
@@ -176,7 +196,17 @@ impl Kind {
     /// Whether followers must fall behind the leader's log, which takes too long with the default
     /// flags.
     pub(super) fn needs_short_log(&self) -> bool {
-        matches!(self.fault_kind, Fault::Behind(_))
+        matches!(self.fault_kind, Fault::Behind(_) | Fault::Handicapped(Handicap::CutOff))
+    }
+
+    /// Whether each member can remove the keys of its failed calls for locks. It must not stop, nor
+    /// skip their writes by a snapshot.
+    pub(super) fn has_cleanup(&self) -> bool {
+        match self.fault_kind {
+            Fault::Handicapped(handicap) => handicap != Handicap::CutOff,
+            Fault::ChangingLeaders { is_killed } => !is_killed,
+            _ => false,
+        }
     }
 
     /// Whether the members reach each other all the time, so that no lease may end whose client
@@ -202,6 +232,7 @@ impl Kind {
                 Fault::Refuse { is_etcd: true } if member == 0 => cluster.wrap(member, etcd()?),
                 Fault::LongApply => cluster.add_flag(member, MANY_OPERATIONS),
                 Fault::HealAmongEtcd | Fault::Heal(..) => cluster.add_flag(member, "--self-heal"),
+                _ if self.has_cleanup() => cluster.add_flag(member, LONG_LOG),
                 _ => {}
             }
         }
@@ -228,6 +259,9 @@ impl Kind {
             Fault::KillAmongEtcd => scenario.kill_each_leader().await,
             Fault::Refuse { .. } => scenario.refuse_leader(0).await,
             Fault::Behind(count) => scenario.force_snapshots(count).await,
+            Fault::Handicapped(handicap) => scenario.handicap_follower(handicap).await,
+            Fault::ChangingLeaders { is_killed } => scenario.change_leaders(is_killed).await,
+            Fault::Quota => scenario.reach_quota().await,
             Fault::Storm => scenario.storm().await,
             Fault::Heal(of_leader, of_follower) => {
                 scenario.lose_data(scenario.find(Role::Leader).await?, of_leader, true).await?;
@@ -267,7 +301,7 @@ impl Scenario {
     }
 
     /// Partitions two groups of members from each other.
-    fn partition(&self, some: &[usize], others: &[usize]) -> Result<(), String> {
+    pub(super) fn partition(&self, some: &[usize], others: &[usize]) -> Result<(), String> {
         self.network()?.cut(some, others);
         self.network()?.cut(others, some);
         Ok(())
@@ -317,7 +351,7 @@ impl Scenario {
         Ok(())
     }
 
-    fn heal(&self, is_reset: bool) -> Result<(), String> {
+    pub(super) fn heal(&self, is_reset: bool) -> Result<(), String> {
         self.log_step("the network heals");
         if is_reset {
             self.network()?.reset();
@@ -433,15 +467,19 @@ impl Scenario {
         self.restart(member).await
     }
 
+    /// Delays each fsync of a member, until the result is dropped.
+    pub(super) fn delay_syncs(&self, member: usize, delay: Duration) -> Result<Injection, String> {
+        let pid = self.cluster.pid(member).ok_or("it is down")?;
+        Injection::start(pid, "fsync,fdatasync", &format!("delay_enter={}", delay.as_micros()))
+    }
+
     /// Stalls the leader's disk. Another member must become the leader, and clients of the others
     /// must not be disturbed.
     async fn stalled_sync(&mut self, time: Duration) -> Result<(), String> {
         let leader = self.leader().await?;
         let others = self.cluster.others(&[leader]);
-        let pid = self.cluster.pid(leader).ok_or("it is down")?;
         self.log_step(&format!("m{leader} waits for each sync"));
-        let fault = format!("delay_enter={STALL_US}");
-        let injection = Injection::start(pid, "fsync,fdatasync", &fault)?;
+        let injection = self.delay_syncs(leader, STALL)?;
         self.wait_serving(&others).await?;
         let next = self.cluster.leader(&others).await?;
         self.log_step(&format!("m{next} leads"));

@@ -1,5 +1,6 @@
 //! Watchers of all keys during the faults. After a broken stream, each continues after the last
-//! revision that it has received, with the same member or another one.
+//! revision that it has received, with the same member or another one. They also request
+//! progress notifications.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -11,7 +12,7 @@ use harness::grpc::{Address, Call, Channel, Failure};
 use parking_lot::Mutex;
 use pb::watch_request::RequestUnion;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use super::calls;
 use super::cluster::WAIT;
@@ -19,6 +20,9 @@ use super::history::{WatchHistory, WatchMessage};
 
 /// The pause before a watcher connects again.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The time between two progress requests of a watcher.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a watcher chooses its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,11 +90,8 @@ impl WatchTask {
         loop {
             let session = async {
                 if let Ok((_channel, mut responses)) = self.open(&addresses[member]).await {
-                    while let Ok(response) = responses.next().await {
-                        if !self.record_response(&response) {
-                            break;
-                        }
-                    }
+                    // An error only means that the stream has broken.
+                    let _ = self.follow(&mut responses).await;
                 }
                 sleep(RECONNECT_BACKOFF).await;
             };
@@ -107,7 +108,6 @@ impl WatchTask {
 
     async fn open(&self, address: &Address) -> Result<(Channel, Call), Failure> {
         let channel = Channel::connect_to(address).await?;
-        let mut responses = channel.stream("/etcdserverpb.Watch/Watch").await?;
         let create = pb::WatchCreateRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -116,9 +116,23 @@ impl WatchTask {
             prev_kv: self.with_previous,
             ..pb::WatchCreateRequest::default()
         };
-        let union = Some(RequestUnion::CreateRequest(create));
-        responses.send(&pb::WatchRequest { request_union: union }, false)?;
+        let responses = open(&channel, &[], create).await?;
         Ok((channel, responses))
+    }
+
+    async fn follow(&self, stream: &mut Call) -> Result<(), Failure> {
+        let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                response = stream.next() => {
+                    if !self.record_response(&response?) {
+                        return Ok(());
+                    }
+                }
+                _ = ticks.tick() => request_progress(stream)?,
+            }
+        }
     }
 
     /// Records a response. Returns whether the watcher can go on.
@@ -161,6 +175,23 @@ impl WatchTask {
         }
         Ok(WatchMessage { header, events })
     }
+}
+
+/// Opens a stream, and asks for one watcher.
+pub(super) async fn open(
+    channel: &Channel,
+    metadata: &[(&str, &str)],
+    create: pb::WatchCreateRequest,
+) -> Result<Call, Failure> {
+    let mut stream = channel.stream_with("/etcdserverpb.Watch/Watch", metadata).await?;
+    let request_union = Some(RequestUnion::CreateRequest(create));
+    stream.send(&pb::WatchRequest { request_union }, false)?;
+    Ok(stream)
+}
+
+pub(super) fn request_progress(stream: &mut Call) -> Result<(), Failure> {
+    let request_union = Some(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    stream.send(&pb::WatchRequest { request_union }, false)
 }
 
 /// Waits until all watchers have received everything up to `revision`.

@@ -85,7 +85,8 @@ impl Channel {
         Ok(channel)
     }
 
-    async fn authenticate(&mut self, name: &str, password: &str) -> Result<(), Failure> {
+    /// Logs in. Later calls have the token of this user.
+    pub async fn authenticate(&mut self, name: &str, password: &str) -> Result<(), Failure> {
         let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
         match self.unary("/etcdserverpb.Auth/Authenticate", &request).await {
             Ok(AuthenticateResponse { token, .. }) => self.token = Some(token),
@@ -110,8 +111,17 @@ impl Channel {
 
     /// Opens a bidirectional streaming RPC.
     pub async fn stream(&self, path: &str) -> Result<Call, Failure> {
+        self.stream_with(path, &[]).await
+    }
+
+    /// Opens an RPC with further metadata, such as a deadline.
+    pub async fn stream_with(
+        &self,
+        path: &str,
+        metadata: &[(&str, &str)],
+    ) -> Result<Call, Failure> {
         let token = self.token.as_deref().map(|token| ("token", token));
-        self.connection.open(path, token.as_slice()).await
+        self.connection.open(path, &[token.as_slice(), metadata].concat()).await
     }
 }
 

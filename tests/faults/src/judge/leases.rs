@@ -1,70 +1,67 @@
-//! Checks the leases and locks of a history.
+//! Checks the leases of a history.
 //!
 //! A TTL counts from when its request was sent, and a lease has ended when a client first learned
 //! so. Both favour the server, so a slow machine causes no violation.
 
 use std::collections::BTreeMap;
 
+use super::{Checker, PATIENCE};
 use crate::history::CallHistory;
 use crate::history::leases::{LEASE_KEYS, LeaseCall, LeaseOperation};
 
-const SECOND: u64 = 1_000_000_000;
+pub(super) const SECOND: u64 = 1_000_000_000;
 
 /// The calls about one lease, in the order in which they began.
 #[derive(Default)]
-struct Lease<'a> {
-    calls: Vec<&'a LeaseCall>,
+pub(super) struct Lease<'a> {
+    pub(super) calls: Vec<&'a LeaseCall>,
     /// Whether its key exists at the end.
     remains: bool,
     /// The revision at which its key was deleted.
-    deleted: Option<i64>,
+    pub(super) deleted: Option<i64>,
 }
 
-/// A lock that was granted.
-struct LockHold<'a> {
-    call: &'a LeaseCall,
-    name: &'a str,
-    granted: u64,
-    /// Until when its client may rely on it.
-    until: u64,
-}
-
-/// Returns the violations.
-pub(super) fn check_history(history: &CallHistory) -> Vec<String> {
-    let leases = collect(history);
-    let mut violations = Vec::new();
-    for (id, lease) in &leases {
-        if lease.remains {
-            violations.push(format!("lease {id} is not renewed any more, and does not end"));
-        }
-        let Some(ended) = lease.ended(history) else { continue };
-        if lease.first(&LeaseOperation::Revoke) <= ended {
-            continue;
-        }
-        match lease.guaranteed_until() {
-            Some((until, call)) if ended < until => {
-                violations
-                    .push(format!("lease {id} has ended at {ended}, before the TTL of: {call}"));
+impl Checker<'_> {
+    pub(super) fn check_leases(&mut self) {
+        for (id, lease) in &collect(self.history) {
+            if lease.remains || self.outlasts_patience(lease) {
+                self.report(format!("lease {id} is not renewed any more, and does not end"));
             }
-            Some((_, call)) if history.is_steady && lease.is_renewed_between(call, ended) => {
-                violations
-                    .push(format!("lease {id} has ended at {ended}, although it was renewed"));
+            let Some(ended) = lease.ended(self.history) else { continue };
+            if lease.first(&LeaseOperation::Revoke) <= ended {
+                continue;
             }
-            _ => {}
+            match lease.guaranteed_until() {
+                Some((until, call)) if ended < until => {
+                    self.report(format!(
+                        "lease {id} has ended at {ended}, before the TTL of: {call}"
+                    ));
+                }
+                Some((_, call))
+                    if self.history.is_steady && lease.is_renewed_between(call, ended) =>
+                {
+                    self.report(format!(
+                        "lease {id} has ended at {ended}, although it was renewed"
+                    ));
+                }
+                _ => {}
+            }
         }
     }
-    let holds: Vec<LockHold<'_>> = leases.values().filter_map(Lease::hold).collect();
-    for first in &holds {
-        for second in holds.iter().filter(|second| second.overlaps(first)) {
-            let until = first.until;
-            violations
-                .push(format!("{} is held until {until}, and again: {}", first.call, second.call));
-        }
+
+    /// The first revision that is known to be more than [`PATIENCE`] later than a time.
+    pub(super) fn revision_long_after(&self, time: u64) -> Option<i64> {
+        self.revision_after(time.saturating_add(PATIENCE.as_secs() * SECOND))
     }
-    violations
+
+    /// Whether a lease still exists long after it became overdue.
+    fn outlasts_patience(&self, lease: &Lease<'_>) -> bool {
+        let late = self.revision_long_after(lease.first(&LeaseOperation::Overdue));
+        late.is_some() && lease.deleted > late
+    }
 }
 
-fn collect(history: &CallHistory) -> BTreeMap<i64, Lease<'_>> {
+pub(super) fn collect(history: &CallHistory) -> BTreeMap<i64, Lease<'_>> {
     let mut leases: BTreeMap<i64, Lease<'_>> = BTreeMap::new();
     for call in &history.lease_calls {
         leases.entry(call.lease).or_default().calls.push(call);
@@ -83,13 +80,13 @@ fn collect(history: &CallHistory) -> BTreeMap<i64, Lease<'_>> {
 impl<'a> Lease<'a> {
     /// Returns the time at which the first call with this operation was sent, or `u64::MAX` if the
     /// lease has none.
-    fn first(&self, operation: &LeaseOperation) -> u64 {
+    pub(super) fn first(&self, operation: &LeaseOperation) -> u64 {
         let call = self.calls.iter().find(|call| call.operation == *operation);
         call.map_or(u64::MAX, |call| call.begin)
     }
 
     /// The latest end that a grant or a keep-alive has acknowledged, and that call.
-    fn guaranteed_until(&self) -> Option<(u64, &'a LeaseCall)> {
+    pub(super) fn guaranteed_until(&self) -> Option<(u64, &'a LeaseCall)> {
         let guaranteed_until = |call: &&'a LeaseCall| {
             let (_, ttl) = call.response.filter(|(_, ttl)| *ttl > 0)?;
             Some((call.begin + ttl.unsigned_abs() * SECOND, *call))
@@ -121,29 +118,6 @@ impl<'a> Lease<'a> {
             }
         }
         end <= covered
-    }
-
-    fn hold(&self) -> Option<LockHold<'a>> {
-        let released = self.first(&LeaseOperation::Unlock).min(self.first(&LeaseOperation::Revoke));
-        let until = released.min(self.guaranteed_until()?.0);
-        self.calls.iter().find_map(|&call| match (&call.operation, call.response) {
-            (LeaseOperation::Lock(name), Some((granted, _))) => {
-                Some(LockHold { call, name, granted, until })
-            }
-            _ => None,
-        })
-    }
-}
-
-impl LockHold<'_> {
-    /// Whether this lock was granted while `first` was held.
-    fn overlaps(&self, first: &Self) -> bool {
-        // A response that arrives after the end of its own lease may be about an earlier hold.
-        let is_current = self.granted < self.until || self.call.begin > first.granted;
-        self.name == first.name
-            && self.call.lease != first.call.lease
-            && (first.granted..first.until).contains(&self.granted)
-            && is_current
     }
 }
 

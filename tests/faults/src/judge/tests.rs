@@ -30,8 +30,9 @@ fn with_violations(script: &str) -> String {
             cases += 1;
             replayed.push_str("----\n");
             let history = CallHistory::parse(history).expect("a history");
+            assert_eq!(CallHistory::parse(&history.write()).as_ref(), Ok(&history));
             for report in check_history(&history).violations {
-                let _ = writeln!(replayed, "{report}");
+                let _ = writeln!(replayed, "{}: {}", report.checker, report.text);
             }
         }
         replayed.push('\n');
@@ -54,7 +55,7 @@ fn recorded() -> [CallHistory; 2] {
 fn recorded_histories_are_good_and_read_back() {
     for history in recorded() {
         let check_result = check_history(&history);
-        assert_eq!(check_result.violations, [""; 0]);
+        assert_eq!(check_result.violations, []);
         assert!(
             check_result.responses > 100 && check_result.unknown > 0 && check_result.events > 200
         );
