@@ -172,10 +172,11 @@ impl Channel {
             .await
             .unwrap_or_else(|_| Err(ConnectFailure::timed_out()))
             .map_err(|failure| {
+                let error = failure.at(target);
                 if let Target::Tcp(address) = target {
-                    Proxies::system().warn_of_failure(Protocol::Grpc, address);
+                    Proxies::system().warn_of_failure(Protocol::Grpc, address, &error.to_string());
                 }
-                failure.at(target)
+                error
             })
     }
 

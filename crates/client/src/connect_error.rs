@@ -136,8 +136,8 @@ impl ConnectError {
         &self.failure.cause
     }
 
-    /// The proxy that `HTTPS_PROXY` names for the endpoint, and how it has failed. It contains no
-    /// password.
+    /// The proxy that `HTTPS_PROXY` names for the endpoint, through which the attempt has failed.
+    /// It contains no password.
     #[must_use]
     pub fn proxy_failure(&self) -> Option<&str> {
         self.proxy_failure.as_deref()

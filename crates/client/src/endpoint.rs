@@ -84,10 +84,10 @@ impl Target {
         }
     }
 
-    /// The proxy for this target and its last failure, if there is a proxy.
+    /// Names the proxy for this target in an error, if there is one.
     pub(crate) fn proxy_failure(&self) -> Option<String> {
         let Self::Tcp(address) = self else { return None };
-        Proxies::system().failure(Protocol::Grpc, address)
+        Proxies::system().describe(Protocol::Grpc, address)
     }
 
     /// The name that the server's certificate must be valid for: the authority up to its last

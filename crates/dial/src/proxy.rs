@@ -1,20 +1,17 @@
 //! Connects through the forward proxies of `HTTPS_PROXY` and `HTTP_PROXY`, unless `NO_PROXY`
 //! excludes the destination.
 //!
-//! Go's rules choose the proxy. Unlike Go, [`Proxies::connect`] falls back to a direct connection,
-//! so that a variable that was meant for other programs does no harm.
+//! Go's rules choose the proxy. A destination that has a proxy is never connected to directly,
+//! because its address may lead to another cluster on the local network.
 
-mod history;
 mod http;
 mod no_proxy;
-mod race;
 mod route;
 mod socks;
 #[cfg(test)]
 mod tests;
 mod url;
 
-use std::fmt::Display;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{LazyLock, Once};
@@ -23,11 +20,13 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tracing::warn;
 
-use self::history::History;
-pub use self::http::ProbeResponse;
 use self::no_proxy::NoProxy;
 pub use self::route::{Forward, Route};
 use self::url::ProxyUrl;
+
+const INVALID_URL: &str = "the proxy's URL is invalid; use http://USER:PASSWORD@HOST:PORT, without \
+                           spaces or quotes, and with special characters percent-encoded";
+const UNDER_CGI: &str = "a CGI request may have set the proxy; unset it or REQUEST_METHOD";
 
 /// What is spoken with a destination. It selects the variable, as the scheme of a URL does in Go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,23 +65,7 @@ impl<'a> Destination<'a> {
     }
 }
 
-/// Why there is no connection. [`Proxies::failure`] has the part of the proxy.
-#[derive(Debug)]
-pub enum Failure<E> {
-    /// The error of the direct TCP connection.
-    Dial(io::Error),
-    /// The error of the caller's handshake.
-    Handshake(E),
-}
-
-impl From<Failure<Self>> for io::Error {
-    fn from(failure: Failure<Self>) -> Self {
-        let (Failure::Dial(error) | Failure::Handshake(error)) = failure;
-        error
-    }
-}
-
-/// The proxies of an environment, and which destinations they have failed to reach.
+/// The proxies of an environment.
 #[derive(Debug)]
 pub struct Proxies {
     http: Option<Variable>,
@@ -94,9 +77,8 @@ pub struct Proxies {
 #[derive(Debug)]
 struct Variable {
     name: &'static str,
-    /// `None` if the value is not valid.
-    url: Option<ProxyUrl>,
-    history: History,
+    /// The URL, or why it cannot be used.
+    url: Result<ProxyUrl, &'static str>,
     warning: Once,
 }
 
@@ -117,19 +99,21 @@ impl Proxies {
         let first_of = |names: &[&'static str]| {
             names.iter().find_map(|&name| Some((name, lookup(name).filter(|v| !v.is_empty())?)))
         };
-        let variable = |names| {
+        let variable = |names, is_trusted| {
             first_of(names).map(|(name, value)| Variable {
                 name,
-                url: ProxyUrl::parse(&value),
-                history: History::default(),
+                url: match is_trusted {
+                    true => ProxyUrl::parse(&value).ok_or(INVALID_URL),
+                    false => Err(UNDER_CGI),
+                },
                 warning: Once::new(),
             })
         };
         // Under CGI, the header `Proxy` of a request becomes `HTTP_PROXY`.
         let is_cgi = first_of(&["REQUEST_METHOD"]).is_some();
         Self {
-            http: variable(&["HTTP_PROXY", "http_proxy"]).filter(|_| !is_cgi),
-            https: variable(&["HTTPS_PROXY", "https_proxy"]),
+            http: variable(&["HTTP_PROXY", "http_proxy"], !is_cgi),
+            https: variable(&["HTTPS_PROXY", "https_proxy"], true),
             no_proxy: NoProxy::parse(&first_of(&["NO_PROXY", "no_proxy"]).unwrap_or_default().1),
         }
     }
@@ -140,65 +124,54 @@ impl Proxies {
         self.http.is_none() && self.https.is_none()
     }
 
-    /// Connects to `destination`, and returns the result of `handshake` on that connection.
-    ///
-    /// A proxy may accept a connection that leads nowhere, so `handshake` must fail unless the
-    /// destination has responded, if [`Route::needs_proof`]. It may run on several routes at once,
-    /// and must change nothing at the destination. The caller limits its time.
+    /// The route to `destination`: a tunnel if it has a proxy, and otherwise a direct connection.
     ///
     /// # Errors
-    /// The failure of the direct connection. If the host did not respond to that, but a tunnel was
-    /// opened, the failure of the handshake in the tunnel.
-    pub async fn connect<'a, T, E: Display, F: Future<Output = Result<T, E>>>(
-        &'a self,
-        destination: Destination<'a>,
-        handshake: impl Fn(TcpStream, Route<'a>) -> F,
-    ) -> Result<T, Failure<E>> {
-        let attempt = |route: Route<'a>| {
-            let handshake = &handshake;
-            Box::pin(async move {
-                let stream = route.open().await.map_err(Failure::Dial)?;
-                handshake(stream, route).await.map_err(Failure::Handshake)
-            })
-        };
-        if let Some(variable) = self.variable(destination.protocol, destination.address) {
-            if let Some(url) = &variable.url {
-                return Box::pin(race::run(variable, url, destination, attempt)).await;
-            }
-            variable.warning.call_once(|| {
-                warn!(
-                    variable = variable.name,
-                    "ignoring an invalid proxy URL; use http://USER:PASSWORD@HOST:PORT, without \
-                     spaces or quotes, and with special characters percent-encoded"
-                );
-            });
-        }
-        attempt(Route::direct(destination)).await
+    /// If it has a proxy whose URL cannot be used.
+    pub fn route<'a>(&'a self, destination: Destination<'a>) -> io::Result<Route<'a>> {
+        let variable = self.variable(destination.protocol, destination.address);
+        let proxy = variable.map(|variable| variable.url.as_ref()).transpose();
+        // DIFF(etcd): etcd ignores an invalid URL, and connects directly.
+        let proxy = proxy.map_err(|reason| io::Error::other(*reason))?;
+        Ok(Route { destination, proxy, forwards: false })
     }
 
-    /// Names the proxy for `address` and its last failure, as an addition to the error of a
-    /// connection that has failed or timed out. `None` if the address has no proxy.
+    /// Opens the [route](Self::route) to `destination`.
+    ///
+    /// # Errors
+    /// If there is no connection. [`Proxies::explain`] adds the name of the proxy.
+    pub async fn connect(&self, destination: Destination<'_>) -> io::Result<TcpStream> {
+        self.route(destination)?.open().await
+    }
+
+    /// Names the proxy for `address`, as an addition to the error of a connection that has failed
+    /// or timed out. `None` if the address has no proxy.
     #[must_use]
-    pub fn failure(&self, protocol: Protocol, address: &str) -> Option<String> {
-        let variable = self.variable(protocol, address)?;
-        let proxy = variable.url.as_ref()?.address(protocol);
-        Some(format!("proxy {proxy} of {}: {}", variable.name, variable.history.failure(address)))
+    pub fn describe(&self, protocol: Protocol, address: &str) -> Option<String> {
+        let Variable { name, url, .. } = self.variable(protocol, address)?;
+        Some(match url {
+            Ok(url) => format!("through proxy {} of {name}", url.address(protocol)),
+            Err(_) => format!("through the proxy of {name}"),
+        })
     }
 
-    /// Adds [`Proxies::failure`] to an error, and keeps its kind.
+    /// Adds [`Proxies::describe`] to an error, and keeps its kind.
     #[must_use]
     pub fn explain(&self, protocol: Protocol, address: &str, error: io::Error) -> io::Error {
-        let Some(failure) = self.failure(protocol, address) else { return error };
-        io::Error::new(error.kind(), format!("{} ({failure})", gotext::os_error(&error)))
+        let Some(proxy) = self.describe(protocol, address) else { return error };
+        io::Error::new(error.kind(), format!("{} ({proxy})", gotext::os_error(&error)))
     }
 
     /// Warns that a connection has failed, if `address` has a proxy and there has been no warning
     /// about it. This is for callers that keep trying, and so return no error.
-    pub fn warn_of_failure(&self, protocol: Protocol, address: &str) {
+    pub fn warn_of_failure(&self, protocol: Protocol, address: &str, error: &str) {
         let Some(variable) = self.variable(protocol, address) else { return };
-        let Some(error) = self.failure(protocol, address) else { return };
         variable.warning.call_once(|| {
-            warn!(address, error, "failed to connect through the proxy, and directly");
+            warn!(
+                address,
+                error,
+                "failed to connect through the proxy; add the address to NO_PROXY if it needs none"
+            );
         });
     }
 

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use api::http::PeerEndpoint;
 use client::{ConnectError, ConnectErrorKind, TlsFailure};
-use dial::proxy::{Destination, Failure, Protocol, Proxies};
+use dial::proxy::{Destination, Protocol, Proxies};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
@@ -164,25 +163,16 @@ async fn probe(address: &str, probe_timeout: Duration) -> io::Result<ProbeResult
 /// The beginning of the response to a request, as far as it arrives in time. It is empty if the
 /// server has closed the connection instead, and `None` if nothing has happened.
 async fn get(address: &str, path: &str, probe_timeout: Duration) -> io::Result<Option<Vec<u8>>> {
-    let exchange = |mut stream: TcpStream, _| async move {
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
-        let mut bytes = Vec::new();
-        let read = timeout(probe_timeout, stream.take(1 << 10).read_to_end(&mut bytes)).await;
-        // Both may be the doing of a proxy, so they let another route win.
-        match read {
-            _ if !bytes.is_empty() => Ok(bytes),
-            Ok(_) => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
-            Err(elapsed) => Err(elapsed.into()),
-        }
-    };
     let proxies = Proxies::system();
-    match proxies.connect(Destination::new(Protocol::Grpc, address, probe_timeout), exchange).await
-    {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(Failure::Handshake(error)) if error.kind() == io::ErrorKind::TimedOut => Ok(None),
-        Err(Failure::Handshake(_)) => Ok(Some(Vec::new())),
-        Err(Failure::Dial(error)) => Err(proxies.explain(Protocol::Grpc, address, error)),
-    }
+    let stream = proxies.connect(Destination::new(Protocol::Grpc, address, probe_timeout)).await;
+    let mut stream = stream.map_err(|error| proxies.explain(Protocol::Grpc, address, error))?;
+    let mut bytes = Vec::new();
+    let exchange = async {
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+        stream.take(1 << 10).read_to_end(&mut bytes).await
+    };
+    let has_ended = timeout(probe_timeout, exchange).await.is_ok();
+    Ok((has_ended || !bytes.is_empty()).then_some(bytes))
 }
 
 /// Determines the kind of server from its response to a `/version` request.

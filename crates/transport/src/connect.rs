@@ -7,11 +7,10 @@ use std::io;
 use std::time::Duration;
 
 use dial::proxy::{Destination, Protocol, Proxies, Route};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use crate::forward::Forward;
 use crate::io::Connection;
-use crate::probe;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
@@ -52,7 +51,7 @@ pub(crate) async fn connect(
     result.map_err(|err| name_proxy(url, err))
 }
 
-/// Adds the proxy for `url` and its last failure to an error, if there is a proxy.
+/// Adds the proxy for `url` to an error, if there is a proxy.
 pub(crate) fn name_proxy(url: &PeerUrl, err: io::Error) -> io::Error {
     if url.is_unix() { err } else { Proxies::system().explain(protocol(url), url.address(), err) }
 }
@@ -81,7 +80,14 @@ async fn open(
     }
     let source = tls.and_then(|tls| tls.source);
     let destination = Destination::new(protocol(url), address, timeout).with_source(source);
-    Ok(proxies.connect(destination, |stream, route| handshakes.prove(stream, route)).await?)
+    let route = proxies.route(destination)?;
+    let error = match handshakes.on_route(route).await {
+        Ok(connection) => return Ok(Dialed { connection, forward: None }),
+        Err(error) => error,
+    };
+    let Some(route) = route.forwarding() else { return Err(error) };
+    let forward = route.forward().map(|proxy| Forward::new(proxy, url)).transpose()?;
+    Ok(Dialed { connection: handshakes.on_route(route).await?, forward })
 }
 
 /// What follows the opening of a socket.
@@ -92,31 +98,8 @@ struct Handshakes<'a> {
 }
 
 impl Handshakes<'_> {
-    /// Completes a connection, and probes the peer if the route needs that. A TLS handshake is no
-    /// proof: only afterwards does a peer reject a certificate that lacks the proxy's address.
-    async fn prove(&self, stream: TcpStream, route: Route<'_>) -> io::Result<Dialed> {
-        let mut connection = self.on_route(stream, route).await?;
-        if route.needs_proof() {
-            let response = route.probe(&mut connection, probe::PATH).await?;
-            let is_from_peer = response.body.windows(9).any(|bytes| bytes == br#""OK":true"#);
-            if !route.is_direct() && (response.status != 200 || !is_from_peer) {
-                let status = response.status;
-                return Err(io::Error::other(format!("status {status}, which is not from a peer")));
-            }
-            // Some proxies forward only one request on a connection, without saying so.
-            if !response.is_reusable || route.forward().is_some() {
-                connection = self.on_route(route.open().await?, route).await?;
-            }
-        }
-        let forward = route.forward().map(|proxy| Forward::new(proxy, self.url)).transpose()?;
-        Ok(Dialed { connection, forward })
-    }
-
-    async fn on_route(
-        &self,
-        stream: TcpStream,
-        route: Route<'_>,
-    ) -> io::Result<Box<dyn Connection>> {
+    async fn on_route(&self, route: Route<'_>) -> io::Result<Box<dyn Connection>> {
+        let stream = route.open().await?;
         let host = host_of(self.url.address());
         let Some(proxy) = route.tls_proxy() else { return self.with_peer(host, stream).await };
         // As in etcd, the settings for peers also apply to the TLS of a proxy.

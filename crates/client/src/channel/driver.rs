@@ -37,18 +37,13 @@ pub(super) async fn open(
     tls: Option<&Connector>,
     options: ConnectionOptions,
 ) -> Result<Channel, ConnectFailure> {
-    let handshake = |mut socket: Socket, _| async move {
-        if let (Some(stream), Some(pings)) = (socket.tcp(), options.keep_alive) {
-            platform::set_ping_timeout(stream, pings.time, pings.timeout);
-        }
-        let new_connection =
-            if options.paces_responses { Connection::paced } else { Connection::new };
-        let mut connection = new_connection(target.authority());
-        perform_handshake(&mut socket, &mut connection).await?;
-        Ok((socket, connection))
-    };
-    let (socket, connection) =
-        Socket::connect(target, tls, options.connect_timeout, handshake).await?;
+    let mut socket = Socket::connect(target, tls, options.connect_timeout).await?;
+    if let (Some(stream), Some(pings)) = (socket.tcp(), options.keep_alive) {
+        platform::set_ping_timeout(stream, pings.time, pings.timeout);
+    }
+    let new_connection = if options.paces_responses { Connection::paced } else { Connection::new };
+    let mut connection = new_connection(target.authority());
+    perform_handshake(&mut socket, &mut connection).await?;
     let state = State {
         connection,
         call_wakers: FxHashMap::default(),

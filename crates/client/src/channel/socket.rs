@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dial::proxy::{Destination, Failure, Protocol, Proxies, Route};
+use dial::proxy::{Destination, Protocol, Proxies};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
@@ -35,33 +35,20 @@ pub(crate) enum Plain {
 }
 
 impl Socket {
-    /// Connects within `timeout`, speaks TLS if there is a connector, and returns the result of
-    /// `handshake`. That has the duties of the one of [`Proxies::connect`]. A Unix socket has no
-    /// route.
-    pub(crate) async fn connect<'a, T, F: Future<Output = Result<T, ConnectFailure>>>(
-        target: &'a Target,
+    /// Connects within `timeout`, and speaks TLS if there is a connector.
+    pub(crate) async fn connect(
+        target: &Target,
         tls: Option<&Connector>,
         timeout: Duration,
-        handshake: impl Fn(Self, Option<Route<'a>>) -> F,
-    ) -> Result<T, ConnectFailure> {
-        let handshake = &handshake;
-        let establish = move |plain_socket, route| async move {
-            handshake(Self::new(plain_socket, target, tls).await?, route).await
-        };
-        match target {
-            Target::Tcp(address) => Proxies::system()
-                .connect(Destination::new(Protocol::Grpc, address, timeout), |stream, route| {
-                    establish(Plain::Tcp(stream), Some(route))
-                })
-                .await
-                .map_err(|failure| match failure {
-                    Failure::Dial(error) => dial_failure(error),
-                    Failure::Handshake(failure) => failure,
-                }),
+    ) -> Result<Self, ConnectFailure> {
+        let plain_socket = match target {
+            Target::Tcp(address) => {
+                let destination = Destination::new(Protocol::Grpc, address, timeout);
+                Proxies::system().connect(destination).await.map(Plain::Tcp).map_err(dial_failure)
+            }
             #[cfg(unix)]
             Target::Unix(path) => {
-                let stream = UnixStream::connect(path).await.map_err(dial_failure)?;
-                Box::pin(establish(Plain::Unix(stream), None)).await
+                UnixStream::connect(path).await.map(Plain::Unix).map_err(dial_failure)
             }
             #[cfg(not(unix))]
             Target::Unix(_) => Err(ConnectFailure::permanent(
@@ -71,7 +58,8 @@ impl Socket {
             Target::Invalid(_, reason) => {
                 Err(dial_failure(io::Error::new(ErrorKind::InvalidInput, *reason)))
             }
-        }
+        };
+        Box::pin(Self::new(plain_socket?, target, tls)).await
     }
 
     /// Connects for HTTP/1.1, on the route that gRPC takes. The future's type is erased, because
@@ -81,18 +69,7 @@ impl Socket {
         tls: Option<&'a Connector>,
         timeout: Duration,
     ) -> Pin<Box<dyn Future<Output = Result<Self, ConnectFailure>> + Send + 'a>> {
-        Box::pin(Self::connect(target, tls, timeout, move |mut socket, route| async move {
-            // A TLS handshake is proof enough.
-            let Some(route) = route.filter(|route| route.needs_proof() && tls.is_none()) else {
-                return Ok(socket);
-            };
-            let response = route.probe(&mut socket, "/version").await;
-            let failure = |error| ConnectFailure::temporary(ConnectErrorKind::Other, error);
-            if response.map_err(failure)?.is_reusable {
-                return Ok(socket);
-            }
-            Ok(Self::Plain(Plain::Tcp(route.open().await.map_err(dial_failure)?)))
-        }))
+        Box::pin(Self::connect(target, tls, timeout))
     }
 
     #[cfg_attr(

@@ -1,4 +1,4 @@
-//! The HTTP/1.1 exchanges that come before the caller's own use of a connection.
+//! Asks an HTTP proxy for a tunnel.
 //!
 //! No error quotes a response, since a proxy may repeat the request with its password.
 
@@ -8,30 +8,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 const HEAD_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 100;
-const BODY_BYTES_MAX: u64 = 4 << 10;
-
-/// The response to [`Route::probe`](super::Route::probe).
-#[non_exhaustive]
-pub struct ProbeResponse {
-    /// The status code.
-    pub status: u16,
-    /// The beginning of the body, with its transfer coding.
-    pub body: Vec<u8>,
-    /// Whether the connection can carry another request.
-    pub is_reusable: bool,
-}
-
-impl std::fmt::Debug for ProbeResponse {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ProbeResponse").field("status", &self.status).finish_non_exhaustive()
-    }
-}
-
-struct Head {
-    status: u16,
-    content_length: Option<u64>,
-    closes: bool,
-}
 
 /// Asks a proxy for a tunnel to `address`.
 pub(super) async fn connect(
@@ -39,7 +15,7 @@ pub(super) async fn connect(
     address: &str,
     authorization: Option<&str>,
 ) -> io::Result<()> {
-    match request(stream, &format!("CONNECT {address}"), address, authorization).await?.status {
+    match request(stream, address, authorization).await? {
         200..300 => Ok(()),
         // Some proxies use 401 for a wrong password.
         status @ (401 | 407) => Err(io::Error::other(format!(
@@ -49,33 +25,15 @@ pub(super) async fn connect(
     }
 }
 
-pub(super) async fn get(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    target: &str,
-    address: &str,
-    authorization: Option<&str>,
-) -> io::Result<ProbeResponse> {
-    let head = request(stream, &format!("GET {target}"), address, authorization).await?;
-    let mut body = Vec::new();
-    if let Some(length) = head.content_length {
-        stream.take(length.min(BODY_BYTES_MAX)).read_to_end(&mut body).await?;
-    } else {
-        body.reserve(1 << 10);
-        stream.take(BODY_BYTES_MAX).read_buf(&mut body).await?;
-    }
-    let is_reusable = !head.closes && head.content_length == Some(body.len() as u64);
-    Ok(ProbeResponse { status: head.status, body, is_reusable })
-}
-
+/// Sends `CONNECT`, and returns the status of the response.
 async fn request(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    method_and_target: &str,
     host: &str,
     authorization: Option<&str>,
-) -> io::Result<Head> {
+) -> io::Result<u16> {
     let authorization = authorization.map(|value| format!("Proxy-Authorization: {value}\r\n"));
     let request = format!(
-        "{method_and_target} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: quorate/{}\r\n{}\r\n",
+        "CONNECT {host} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: quorate/{}\r\n{}\r\n",
         env!("CARGO_PKG_VERSION"),
         authorization.unwrap_or_default()
     );
@@ -89,25 +47,16 @@ async fn request(
             return Err(not_http());
         }
     }
-    parse(&head).ok_or_else(not_http)
+    status(&head).ok_or_else(not_http)
 }
 
-fn parse(head: &[u8]) -> Option<Head> {
+fn status(head: &[u8]) -> Option<u16> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let mut parser = httparse::ParserConfig::default();
     parser.allow_multiple_spaces_in_response_status_delimiters(true);
     parser.ignore_invalid_headers_in_responses(true).parse_response(&mut response, head).ok()?;
-    let header = |name: &str| {
-        let header = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
-        str::from_utf8(header?.value).ok()
-    };
-    Some(Head {
-        status: response.code?,
-        content_length: header("content-length").and_then(|length| length.parse().ok()),
-        closes: response.version == Some(0)
-            || header("connection").is_some_and(|value| value.eq_ignore_ascii_case("close")),
-    })
+    response.code
 }
 
 fn not_http() -> io::Error {

@@ -7,9 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use testkit::{PATIENCE, in_time};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::time::{Instant, sleep};
 
-use super::route::Kind;
 use super::*;
 
 const PASSWORD: &str = "s3cret";
@@ -19,7 +17,7 @@ fn proxies(variables: &[(&str, &str)]) -> Proxies {
 }
 
 fn proxy_of(proxies: &Proxies, protocol: Protocol, address: &str) -> Option<String> {
-    Some(proxies.variable(protocol, address)?.url.as_ref()?.address(protocol))
+    Some(proxies.variable(protocol, address)?.url.as_ref().ok()?.address(protocol))
 }
 
 /// Each line has `NO_PROXY`, an address, and the result of `golang.org/x/net/http/httpproxy`.
@@ -73,9 +71,10 @@ fn no_form_of_a_url_shows_its_password() {
         ("\"http://me:s3cret@p:1\"", false),
     ] {
         let proxies = proxies(&[("HTTPS_PROXY", url)]);
-        let failure = proxies.failure(Protocol::Grpc, "m.test:1");
-        assert_eq!(failure.is_some(), is_valid, "{url}");
-        let shown = format!("{proxies:?} {failure:?}");
+        let route = proxies.route(Destination::new(Protocol::Grpc, "m.test:1", PATIENCE));
+        assert_eq!(route.is_ok(), is_valid, "{url}");
+        let name = proxies.describe(Protocol::Grpc, "m.test:1");
+        let shown = format!("{proxies:?} {route:?} {name:?}");
         assert!(!shown.contains(PASSWORD) && !shown.contains("115, 51"), "{shown}");
     }
 }
@@ -106,15 +105,15 @@ fn closed_port() -> (TcpSocket, u16) {
 }
 
 /// Connects to a destination that greets with `hello`.
-async fn greet(proxies: &Proxies, protocol: Protocol, address: &str) -> io::Result<Kind> {
-    let destination = Destination::new(protocol, address, PATIENCE);
-    let connecting = proxies.connect(destination, |mut stream, route| async move {
+async fn greet(proxies: &Proxies, protocol: Protocol, address: &str) -> io::Result<()> {
+    let connecting = async {
+        let mut stream = proxies.connect(Destination::new(protocol, address, PATIENCE)).await?;
         let mut greeting = [0; 5];
         stream.read_exact(&mut greeting).await?;
-        if &greeting == b"hello" { Ok(route.kind) } else { Err(io::Error::other("no greeting")) }
-    });
+        if &greeting == b"hello" { Ok(()) } else { Err(io::Error::other("no greeting")) }
+    };
     let result = in_time("a connection", connecting).await;
-    result.map_err(|failure| proxies.explain(protocol, address, failure.into()))
+    result.map_err(|error| proxies.explain(protocol, address, error))
 }
 
 #[tokio::test]
@@ -145,8 +144,7 @@ async fn tunnels_carry_the_name_and_the_password() {
         .await;
         let url = format!("{scheme}://me:a%2Fb@127.0.0.1:{proxy}");
         let proxies = proxies(&[("HTTP_PROXY", &url), ("HTTPS_PROXY", &url)]);
-        let route = greet(&proxies, protocol, &format!("0.0.0.0:{port}")).await;
-        assert_eq!(route.expect(scheme), Kind::Tunnel);
+        greet(&proxies, protocol, &format!("0.0.0.0:{port}")).await.expect(scheme);
         assert_eq!(in_time("a request", requests.recv()).await.as_ref(), Some(request));
     }
 }
@@ -165,118 +163,45 @@ async fn misbehave(mut stream: TcpStream, response: &str, then: &str) -> io::Res
 }
 
 #[tokio::test]
-async fn a_failing_proxy_is_bypassed_or_named() {
-    let (member, _) = listen(|mut stream| async move { stream.write_all(b"hello").await }).await;
+async fn a_failing_proxy_is_named_and_never_bypassed() {
+    let (member, direct_connections) =
+        listen(|mut stream| async move { stream.write_all(b"hello").await }).await;
+    let member = format!("0.0.0.0:{member}");
     let (_socket, closed) = closed_port();
+    let mut cases =
+        vec![(format!("127.0.0.1:{closed}"), "refused"), ("http://[".to_owned(), "URL is invalid")];
     for (response, then, reason) in [
-        ("HTTP/1.1 407 s3cret\r\n\r\ns3cret", "wait", Some("status 407")),
-        ("HTTP/1.1 401 No\r\n\r\n", "wait", Some("status 401: the user or password")),
-        ("HTTP/1.1 503 No\r\n\r\n", "wait", Some("status 503")),
-        ("s3cret", "wait", Some("not valid HTTP")),
-        ("HTTP/1.1 200 OK\r\n", "repeat", Some("not valid HTTP")),
-        ("HTTP/1.1 200 OK\r\n\r\n", "repeat", Some("no greeting")),
-        ("HTTP/1.1 200 OK\r\n\r\n", "close", Some("early eof")),
-        ("HTTP/1.1 200 OK\r\n\r\n", "wait", None),
-        ("", "close", Some("end of file")),
-        ("", "wait", None),
+        ("HTTP/1.1 407 s3cret\r\n\r\ns3cret", "wait", "status 407"),
+        ("HTTP/1.1 401 No\r\n\r\n", "wait", "status 401: the user or password"),
+        ("HTTP/1.1 503 No\r\n\r\n", "wait", "status 503"),
+        ("s3cret", "wait", "not valid HTTP"),
+        ("HTTP/1.1 200 OK\r\n", "repeat", "not valid HTTP"),
+        ("HTTP/1.1 200 OK\r\n\r\n", "repeat", "no greeting"),
+        ("HTTP/1.1 200 OK\r\n\r\n", "close", "early eof"),
+        ("", "close", "end of file"),
     ] {
-        let (proxy, connections) = listen(move |stream| misbehave(stream, response, then)).await;
-        let proxies = proxies(&[("HTTPS_PROXY", &format!("me:{PASSWORD}@127.0.0.1:{proxy}"))]);
-        for _ in 0..3 {
-            let route = greet(&proxies, Protocol::Grpc, &format!("0.0.0.0:{member}")).await;
-            assert_eq!(route.expect(response), Kind::Direct);
-        }
-        assert_eq!(connections.load(Relaxed), 1, "{response}");
-        let Some(reason) = reason else { continue };
-        let result = greet(&proxies, Protocol::Grpc, &format!("0.0.0.0:{closed}")).await;
-        let error = result.expect_err(response);
-        assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
-        let error = error.to_string();
-        assert!(error.contains(&format!("proxy 127.0.0.1:{proxy} of HTTPS_PROXY")), "{error}");
-        assert!(error.contains(reason) && !error.contains(PASSWORD), "{error}");
+        let (proxy, _) = listen(move |stream| misbehave(stream, response, then)).await;
+        cases.push((format!("me:{PASSWORD}@127.0.0.1:{proxy}"), reason));
     }
-    for url in [format!("127.0.0.1:{closed}"), "http://[".to_owned()] {
-        let proxies = proxies(&[("HTTPS_PROXY", &url)]);
-        let route = greet(&proxies, Protocol::Grpc, &format!("0.0.0.0:{member}")).await;
-        assert_eq!(route.expect(&url), Kind::Direct);
-    }
-}
-
-/// Races a tunnel, a direct connection and forwarding, each like `a400`: it accepts, refuses or
-/// fails otherwise after so many milliseconds. Returns the routes that began, and the result.
-async fn timeline(proxies: &Proxies, routes: &str) -> String {
-    let variable = proxies.http.as_ref().expect("a variable");
-    let destination = Destination::new(Protocol::Http, "m.test:1", Duration::from_secs(2));
-    let start = Instant::now();
-    let began = std::cell::RefCell::new(String::new());
-    let attempt = |route: Route<'_>| {
-        let kind = route.kind;
-        *began.borrow_mut() += &format!("{kind:?}@{} ", start.elapsed().as_millis());
-        let (outcome, delay) = routes.split(' ').nth(kind as usize).expect("a route").split_at(1);
-        Box::pin(async move {
-            sleep(Duration::from_millis(delay.parse().expect("a number"))).await;
-            match outcome {
-                "a" => Ok(kind),
-                "r" => Err(Failure::Dial(ErrorKind::ConnectionRefused.into())),
-                "f" => Err(Failure::Dial(ErrorKind::TimedOut.into())),
-                _ => Err(Failure::Handshake(io::Error::from(ErrorKind::InvalidData))),
-            }
-        })
-    };
-    let url = variable.url.as_ref().expect("a URL");
-    let result = match race::run(variable, url, destination, attempt).await {
-        Ok(kind) => format!("{kind:?}"),
-        Err(failure) => format!("{:?}", io::Error::from(failure).kind()),
-    };
-    format!("{}=> {result}@{}", began.borrow(), start.elapsed().as_millis())
-}
-
-#[tokio::test(start_paused = true)]
-async fn routes_race_and_the_result_is_remembered() {
-    // Each step has the seconds since the last one, the routes, and the timeline.
-    let scenarios: [&[(u64, &str, &str)]; 7] = [
-        // A proxy that works is used, also over a long link, until it fails. Later it recovers.
-        &[
-            (0, "a800 a800 a800", "Tunnel@0 Direct@300 Forward@600 => Tunnel@800"),
-            (0, "r0 a400 a800", "Tunnel@0 Direct@0 Forward@300 => Direct@400"),
-            (29, "a1 a400 a1", "Direct@0 => Direct@400"),
-            (1, "a1 a400 a1", "Tunnel@0 => Tunnel@1"),
-        ],
-        // A silent proxy delays one connection, and not the news that a member has stopped.
-        &[
-            (0, "f9000 a1 f9000", "Tunnel@0 Direct@300 => Direct@301"),
-            (500, "f9000 a1 f9000", "Direct@0 => Direct@1"),
-            (0, "f9000 r1 f9000", "Direct@0 => ConnectionRefused@1"),
-            (5, "f9000 r1 f9000", "Tunnel@0 Direct@300 Forward@301 => ConnectionRefused@5000"),
-            (0, "f9000 r1 f9000", "Direct@0 => ConnectionRefused@1"),
-            (5, "a1 r1 a1", "Tunnel@0 => Tunnel@1"),
-        ],
-        // The direct route breaks after the proxy has recovered.
-        &[
-            (0, "r0 a1 r0", "Tunnel@0 Direct@0 => Direct@1"),
-            (0, "a1 f2000 a1", "Direct@0 Tunnel@1000 => Tunnel@1001"),
-            (0, "a1 f2000 a1", "Tunnel@0 => Tunnel@1"),
-        ],
-        // The proxy denies CONNECT, and is the only way.
-        &[
-            (0, "f1 f2000 a1", "Tunnel@0 Direct@1 Forward@301 => Forward@302"),
-            (0, "f1 f2000 a1", "Forward@0 => Forward@1"),
-        ],
-        // A slow proxy behind a firewall that rejects.
-        &[(0, "a4000 r0 f0", "Tunnel@0 Direct@300 Forward@300 => Tunnel@4000")],
-        // The error is that of the route that got furthest.
-        &[(0, "h1 f1 f1", "Tunnel@0 Direct@1 Forward@2 => InvalidData@3")],
-        &[
-            (0, "r1 f1 r1", "Tunnel@0 Direct@1 Forward@2 => TimedOut@3"),
-            // The destination may just have started, so the proxy gets another chance.
-            (0, "r1 a1 r1", "Tunnel@0 Direct@1 Tunnel@2 Direct@3 => Direct@4"),
-        ],
-    ];
-    for steps in scenarios {
-        let proxies = proxies(&[("HTTP_PROXY", "p.test:1")]);
-        for &(seconds, routes, expected) in steps {
-            sleep(Duration::from_secs(seconds)).await;
-            assert_eq!(timeline(&proxies, routes).await, expected, "{routes} in {steps:?}");
+    for (url, reason) in cases {
+        let proxies = proxies(&[("HTTP_PROXY", &url), ("HTTPS_PROXY", &url)]);
+        for protocol in [Protocol::Grpc, Protocol::Http, Protocol::Https] {
+            let error = greet(&proxies, protocol, &member).await.expect_err(reason);
+            assert_ne!(error.kind(), ErrorKind::ConnectionRefused, "the member is running");
+            let error = error.to_string();
+            assert!(error.contains(reason) && error.ends_with("_PROXY)"), "{error}");
+            assert!(!error.contains(PASSWORD), "{error}");
         }
     }
+    assert_eq!(direct_connections.load(Relaxed), 0);
+}
+
+#[tokio::test]
+async fn a_silent_proxy_is_not_bypassed() {
+    let (member, _) = listen(|mut stream| async move { stream.write_all(b"hello").await }).await;
+    let (proxy, _) = listen(|stream| misbehave(stream, "", "wait")).await;
+    let proxies = proxies(&[("HTTPS_PROXY", &format!("127.0.0.1:{proxy}"))]);
+    let member = format!("0.0.0.0:{member}");
+    let destination = Destination::new(Protocol::Grpc, &member, Duration::from_millis(50));
+    in_time("a failure", proxies.connect(destination)).await.expect_err("no tunnel");
 }

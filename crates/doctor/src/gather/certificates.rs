@@ -72,8 +72,9 @@ async fn chain(url: &str, timeout: Duration) -> io::Result<Vec<Certificate>> {
     let address = url.trim_start_matches(SCHEME).split('/').next().unwrap_or_default();
     let proxies = Proxies::system();
     let destination = Destination::new(Protocol::Grpc, address, timeout);
-    let chain = proxies.connect(destination, |socket, _| read_chain(socket, address)).await;
-    chain.map_err(|failure| proxies.explain(Protocol::Grpc, address, failure.into()))
+    let explain = |error| proxies.explain(Protocol::Grpc, address, error);
+    let socket = proxies.connect(destination).await.map_err(explain)?;
+    read_chain(socket, address).await.map_err(explain)
 }
 
 async fn read_chain(socket: TcpStream, address: &str) -> io::Result<Vec<Certificate>> {

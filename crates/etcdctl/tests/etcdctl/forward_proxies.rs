@@ -39,7 +39,7 @@ fn proxy_to(member: String) -> String {
 }
 
 #[test]
-fn a_member_is_reached_through_a_proxy_or_in_spite_of_it() {
+fn a_member_is_reached_through_its_proxy_or_not_at_all() {
     let scratch = Scratch::new("forward-proxies");
     let open = Port::reserve();
     let closed = Port::reserve();
@@ -50,15 +50,14 @@ fn a_member_is_reached_through_a_proxy_or_in_spite_of_it() {
     for line in ["put a b --command-timeout=60s", "settings list --command-timeout=60s"] {
         let through = etcdctl(&working, &closed, line);
         assert_eq!((through.code, &*through.stderr), (0, ""), "{line}");
-        for proxy in [&failing, "not valid"] {
-            let direct = etcdctl(proxy, &open, line);
-            assert_eq!((direct.code, &direct.stdout), (0, &through.stdout), "{direct:?}");
-            let is_warned = direct.stderr.lines().count() == 1;
-            assert!(is_warned && direct.stderr.contains("HTTPS_PROXY"), "{direct:?}");
+    }
+    for proxy in [&failing, "not valid"] {
+        for line in ["put a c --command-timeout=1s", "settings list --command-timeout=1s"] {
+            let run = etcdctl(proxy, &open, line);
+            assert!(run.code != 0 && run.stderr.contains("HTTPS_PROXY"), "{run:?}");
         }
     }
-    let neither = etcdctl(&failing, &closed, "get a --command-timeout=1s");
-    assert!(neither.code != 0 && neither.stderr.contains(&failing), "{neither:?}");
+    assert_eq!(etcdctl(&working, &closed, "get a --command-timeout=60s").stdout, "a\nb\n");
 }
 
 #[test]

@@ -50,18 +50,15 @@ fn closed_port() -> (TcpSocket, u16) {
 }
 
 #[tokio::test]
-async fn a_proxy_is_used_only_if_the_peer_responds_through_it() {
+async fn a_peer_is_reached_only_through_its_proxy() {
     let (_socket, closed) = closed_port();
     let peer = serve("", PEER).await;
-    for (to_connect, to_others) in [(EMPTY, ""), (EMPTY, EMPTY), (EMPTY, DENIED), (DENIED, DENIED)]
-    {
-        let proxy = serve(to_connect, to_others).await;
-        let error = open_through(proxy, closed).await.err().expect(to_others);
-        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
-        assert!(open_through(proxy, peer).await.expect(to_others).forward.is_none());
+    let error = open_through(closed, peer).await.err().expect("no direct connection");
+    assert_ne!(error.kind(), io::ErrorKind::ConnectionRefused, "the peer is running");
+    for (to_connect, is_forwarded) in [(EMPTY, false), (DENIED, true), ("", true)] {
+        let dialed = open_through(serve(to_connect, PEER).await, peer).await.expect(to_connect);
+        assert_eq!(dialed.forward.is_some(), is_forwarded, "{to_connect}");
     }
-    let tunnel = open_through(serve(EMPTY, PEER).await, closed).await.expect("a tunnel");
-    assert!(tunnel.forward.is_none());
 }
 
 #[tokio::test]

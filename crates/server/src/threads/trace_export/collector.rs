@@ -106,10 +106,9 @@ impl Connection {
             Target::Tcp(address) => {
                 let proxies = Proxies::system();
                 let destination = Destination::new(Protocol::Grpc, address, DIAL_TIMEOUT);
-                proxies
-                    .connect(destination, |stream, _| Self::establish(Box::new(stream), address))
-                    .await
-                    .map_err(|failure| proxies.explain(Protocol::Grpc, address, failure.into()))
+                let explain = |error| proxies.explain(Protocol::Grpc, address, error);
+                let stream = proxies.connect(destination).await.map_err(explain)?;
+                Self::establish(Box::new(stream), address).await.map_err(explain)
             }
         }
     }
