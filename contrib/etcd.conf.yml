@@ -4,7 +4,7 @@
 #
 # With the Debian package, set DAEMON_ARGS="--config-file /etc/etcd/etcd.conf.yml" in /etc/default/etcd, and set data-dir below.
 #
-# The file replaces ALL flags and ETCD_* variables. An unknown key only causes a warning, so read the log after a change.
+# The file replaces ALL flags and ETCD_* variables. An unknown key causes a warning, or an error if it resembles a security setting.
 # docs/reference/configuration.md lists every key. With the "#" before each key removed, this is the member m1 of docs/getting-started/cluster.md.
 #
 # [live]  `etcdctl settings reload` applies a change without a restart.

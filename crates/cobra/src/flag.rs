@@ -447,6 +447,21 @@ impl Input {
         flags
     }
 
+    /// Rejects a negative number or duration in any of these flags.
+    ///
+    /// # Errors
+    /// Names the first such flag.
+    pub fn reject_negative(&self, flags: &[Flag]) -> Result<(), FlagError> {
+        for Flag { name, default, .. } in flags {
+            if let value @ (Value::Int(..0) | Value::Duration(..0)) = &self.flag_state(name).value {
+                return Err(FlagError(format!(
+                    "--{name} is negative (set to {value}); correct it, or remove it to use {default}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether the command has this flag.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {

@@ -33,7 +33,7 @@ pub use gotext as go;
 
 pub use flag::{Flag, FlagError, Input, Kind, Value};
 pub use script::{Shell, script};
-pub use spelling::closest;
+pub use spelling::{closest, closest_within};
 pub use usage::flag_usages;
 
 #[cfg(test)]

@@ -12,7 +12,16 @@ pub fn closest<N: AsRef<str>, T>(
     typed: &str,
     candidates: impl IntoIterator<Item = (N, T)>,
 ) -> Option<T> {
-    let max_edits = (typed.len() / BYTES_PER_EDIT).min(EDITS_MAX);
+    closest_within(EDITS_MAX, typed, candidates)
+}
+
+/// Like [`closest`], with at most this many edits.
+pub fn closest_within<N: AsRef<str>, T>(
+    max_edits: usize,
+    typed: &str,
+    candidates: impl IntoIterator<Item = (N, T)>,
+) -> Option<T> {
+    let max_edits = (typed.len() / BYTES_PER_EDIT).min(max_edits);
     let score = |(name, candidate): (N, T)| {
         let name = name.as_ref();
         // This avoids computing the edit distance for a long string.

@@ -9,6 +9,8 @@
 mod env_file;
 mod invocation;
 mod pod;
+#[cfg(test)]
+mod setup_tests;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use server::{LaunchError, LaunchOptions};
+use settings::table;
 
 use self::env_file::Variables;
 use self::invocation::Invocation;
@@ -28,8 +31,9 @@ use crate::file::budget::Budget;
 use crate::options::{self, Action, Options, OptionsError};
 use crate::{Environment, commandline};
 
-pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH... | --unit=NAME | --pod=PATH | --pid=ID] [flags]
+pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH... | --unit=NAME | --pod=PATH | --pid=ID | --remote] [flags]
     Print in JSON whether a server would start with these settings, without starting it. See also `etcdctl doctor config`.
+    With --remote, the flags are those of a member on another machine: no file is read, and unknown flags are skipped.
 ";
 
 /// An error or a warning about the settings.
@@ -60,6 +64,11 @@ impl Problem {
 /// Exits with 0 if the member would start, with 1 if not, and with 2 if the source of the settings
 /// cannot be read.
 pub(crate) fn main(arguments: &[String], process_env: Environment) -> ExitCode {
+    if let [first, flags @ ..] = arguments
+        && first == "--remote"
+    {
+        return report(&check_remote(flags));
+    }
     let sources: Vec<_> = arguments.iter().map_while(|argument| Source::parse(argument)).collect();
     let flags = &arguments[sources.len()..];
     if matches!(commandline::parse(flags), Err(UsageError::Help)) {
@@ -81,6 +90,10 @@ pub(crate) fn main(arguments: &[String], process_env: Environment) -> ExitCode {
         &invocation.variables.into_iter().collect(),
         &godebug,
     ));
+    report(&problems)
+}
+
+fn report(problems: &[Problem]) -> ExitCode {
     let would_start = problems.iter().all(|problem| !problem.stops_start);
     // A tree of all problems would take many times the memory of their text.
     let problems: Vec<_> = problems.iter().map(|problem| problem.to_json().to_string()).collect();
@@ -135,6 +148,23 @@ fn check(arguments: &[String], environment: &Environment, godebug: &str) -> Vec<
         }
     }
     problems
+}
+
+/// Checks the command line of a running etcd member, whose variables and files are unknown. The
+/// flags of its own release are no problem, since its replacement does not get them.
+fn check_remote(arguments: &[String]) -> Vec<Problem> {
+    let parsed = commandline::parse(&split_invalid_flags(arguments).0);
+    let values = parsed.map(|parsed| commandline::values(&parsed)).unwrap_or_default();
+    // A member that has these flags takes its related settings from flags too.
+    let is_complete = values.non_empty(&table::CONFIG_FILE).is_none()
+        && values.given(&table::LISTEN_CLIENT_URLS).is_some()
+        && values.given(&table::LISTEN_PEER_URLS).is_some();
+    if !is_complete {
+        return vec![Problem::warning("the settings are in variables or a file")];
+    }
+    let result = options::convert(&values)
+        .and_then(|(config, ..)| config.check_enforcement().map_err(|error| error.to_string()));
+    result.err().map(Problem::error).into_iter().collect()
 }
 
 /// Returns the arguments without the flags that the parser rejects, and its error for each. A real

@@ -9,7 +9,7 @@ use cobra::go;
 use cobra::goflag::{self, Parsed, number, unsigned};
 use settings::{Declaration, Given, Kind, Source, Values, table};
 
-pub(crate) use advice::{Origin, advice};
+pub(crate) use advice::{Origin, advice, meant_by_key, meant_by_variable};
 
 /// Adapts a setting to the command-line parser.
 struct Flag(&'static Declaration);

@@ -6,6 +6,7 @@
 
 pub(crate) mod budget;
 mod go_fields;
+mod unread;
 mod value;
 pub(crate) mod yaml;
 
@@ -19,6 +20,7 @@ use stdio::encoding::decode;
 
 use crate::diagnostic::Diagnostic;
 use budget::Budget;
+use unread::Unread;
 use value::to_text;
 use yaml::{Node, Value};
 
@@ -40,6 +42,8 @@ pub(crate) struct Contents {
     errors: Vec<String>,
     /// The index of each setting's last assignment in `values`.
     last_assignments: BTreeMap<&'static str, usize>,
+    /// The values that are not in `values`.
+    unread: Vec<Unread>,
     unknown_key_count: usize,
     warning_count: usize,
 }
@@ -70,7 +74,10 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Contents, String> {
     let Some(root) = yaml::parse(&text, &mut Budget::default())? else { return Ok(contents) };
     contents.check_later_documents(&text, root.line);
     match &root.value {
-        Value::Section(entries) => contents.read_root(entries),
+        Value::Section(entries) => {
+            contents.read_root(entries);
+            contents.reject_unread(entries, &text);
+        }
         _ if root.is_null() => {}
         _ => {
             return Err(format!(
@@ -126,7 +133,8 @@ impl Contents {
         }
     }
 
-    fn add_unknown_key(&mut self, key: &str, line: usize) {
+    fn add_unknown_key(&mut self, key: &str, node: &Node) {
+        let line = node.line;
         if key.ends_with(yaml::MERGE_KEY) {
             self.add_warning(format!(
                 "line {line}: this value of {} is not merged, and etcd refuses it; give a section or a list of sections",
@@ -134,6 +142,7 @@ impl Contents {
             ));
             return;
         }
+        self.add_unknown_value(key, node);
         self.unknown_key_count += 1;
         if self.unknown_key_count <= DIAGNOSTICS_MAX {
             self.diagnostics.push(Diagnostic::unknown_key(&shorten(key), line));
@@ -163,7 +172,7 @@ impl Contents {
                     self.read_value(setting, key.clone(), node);
                 }
                 _ if node.is_null() => {}
-                _ => self.add_unknown_key(key, node.line),
+                _ => self.add_unknown_key(key, node),
             }
         }
         for (key, node) in go_field_entries {
@@ -220,7 +229,7 @@ impl Contents {
             } else if let Some(setting) = section.setting(&name) {
                 self.read_value(setting, path, node);
             } else {
-                self.add_unknown_key(&path, node.line);
+                self.add_unknown_key(&path, node);
             }
         }
     }

@@ -22,6 +22,7 @@ mod restart;
 mod secrets;
 mod signals;
 mod size;
+mod unapplied;
 
 use std::ffi::OsString;
 use std::io;

@@ -20,6 +20,7 @@ use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, t
 
 use crate::commandline::{self, UsageError};
 use crate::diagnostic::Diagnostic;
+use crate::unapplied;
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -112,12 +113,13 @@ pub(crate) fn read(
         // version.
         options.diagnostics.extend(Diagnostic::overridden_by_file(&values, environment));
         let version_pin = pinned_cluster_version(&values, environment);
-        values = Values::default();
+        let flags = std::mem::take(&mut values);
         options.diagnostics.push(Diagnostic::File(path.clone()));
         options.config_file = Some(path.clone());
         match crate::file::read(&path) {
             Ok(contents) => {
                 values = contents.values;
+                errors.extend(unapplied::beside_file(&flags, environment, &path, &values));
                 options.diagnostics.extend(contents.diagnostics);
             }
             Err(reason) => errors.push(reason),
@@ -132,6 +134,7 @@ pub(crate) fn read(
         }
     } else {
         environment::merge(&mut values, environment, &mut options.diagnostics, &mut errors)?;
+        errors.extend(unapplied::misnamed_variables(environment, &values));
         if values.given(&table::LISTEN_CLIENT_URLS).is_some()
             && values.given(&table::ADVERTISE_CLIENT_URLS).is_none()
         {

@@ -17,6 +17,19 @@ pub(crate) fn interpret(arguments: &[String]) -> Outcome<Mode> {
     PROGRAM.interpret(&args)
 }
 
+/// Rejects negative durations and limits, and arguments. In `--insecure-discovery false`, the
+/// second word is one, and the flag is on.
+///
+/// DIFF(etcd): etcd accepts them.
+pub(crate) fn check(mode: Mode, input: &Input) -> Result<(), String> {
+    if let Some(argument) = input.args.first() {
+        let argument = String::from_utf8_lossy(argument);
+        return Err(format!("{argument:?} is not a valid flag; write a value as --NAME=VALUE"));
+    }
+    let flags = if mode == Mode::Gateway { GATEWAY } else { GRPC_PROXY };
+    input.reject_negative(flags).map_err(|error| error.to_string())
+}
+
 /// The value of a duration; `None` unless it is positive.
 pub(crate) fn duration(input: &Input, name: &str) -> Option<Duration> {
     Some(input.duration(name)).filter(|duration| !duration.is_zero())

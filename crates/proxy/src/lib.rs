@@ -62,6 +62,7 @@ pub async fn start(arguments: &[String]) -> Result<SocketAddr, String> {
 }
 
 async fn launch(mode: Mode, input: &Input) -> Result<SocketAddr, String> {
+    flags::check(mode, input)?;
     match mode {
         Mode::Gateway => gateway::start(input).await,
         Mode::GrpcProxy => grpc_proxy::start(input).await,

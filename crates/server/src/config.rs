@@ -4,6 +4,7 @@ mod access_log;
 mod advice;
 mod boot;
 mod discovery;
+mod enforcement;
 mod feature_gates;
 mod from_values;
 mod launch_options;

@@ -55,6 +55,8 @@ pub struct Declaration {
     pub deprecation: Option<&'static str>,
     /// Whether etcd has the setting, too.
     pub is_in_etcd: bool,
+    /// Whether the row declares the setting [critical](Self::is_critical).
+    pub(crate) is_declared_critical: bool,
     /// The position in `etcdctl settings list`; `None` if a change needs a restart.
     pub(crate) changeable_position: Option<u32>,
 }
@@ -133,7 +135,8 @@ pub enum FileSection {
 }
 
 impl FileSection {
-    const ALL: [Self; 6] = [
+    /// All sections.
+    pub const ALL: [Self; 6] = [
         Self::ClientTls,
         Self::PeerTls,
         Self::Sockets,
@@ -192,6 +195,16 @@ impl Declaration {
     #[must_use]
     pub fn is_changeable(&self) -> bool {
         self.changeable_position.is_some()
+    }
+
+    /// Whether a member refuses to start rather than ignore a value of this setting. That holds for
+    /// the settings of TLS, authentication and access, and for the location of the data.
+    #[must_use]
+    pub fn is_critical(&self) -> bool {
+        let section = self.section_key.map(|(section, _)| section);
+        self.is_declared_critical
+            || matches!(self.heading, "Security" | "Auth")
+            || matches!(section, Some(FileSection::DiscoveryTls | FileSection::DiscoveryLogin))
     }
 
     /// Whether the flag is accepted and ignored.
@@ -278,6 +291,7 @@ impl Declaration {
             go_field: None,
             deprecation: None,
             is_in_etcd: true,
+            is_declared_critical: false,
             changeable_position: None,
         }
     }
@@ -289,6 +303,11 @@ impl Declaration {
     /// The setting can change at runtime. `etcdctl settings list` sorts by `position`.
     pub(crate) const fn changeable(self, position: u32) -> Self {
         Self { changeable_position: Some(position), ..self }
+    }
+
+    /// The setting is [critical](Self::is_critical), although its heading does not say so.
+    pub(crate) const fn critical(self) -> Self {
+        Self { is_declared_critical: true, ..self }
     }
 
     /// Only these strings are valid.

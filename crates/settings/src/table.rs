@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The types are in [`types`](crate::types). The options are the constant functions of
-//! [`Declaration`]: `changeable`, `not_in_etcd`, `one_of`, and those for the configuration file.
-//! These are the destinations:
+//! [`Declaration`]: `changeable`, `critical`, `not_in_etcd`, `one_of`, and those for the
+//! configuration file. These are the destinations:
 //!
 //! | destination | the value |
 //! |---|---|
@@ -45,8 +45,8 @@ const ACCESS_ROTATION: &str = r#"{"maxsize": 100, "maxbackups": 10}"#;
 
 declare! {
     "General" {
-        /// Path to the server configuration file; all other flags and environment variables are
-        /// then ignored.
+        /// Path to the server configuration file; it replaces all other flags and environment
+        /// variables.
         CONFIG_FILE: Optional = flag("config-file", "").not_in_file() => program(start);
 
         /// Print the version and exit.
@@ -58,10 +58,10 @@ declare! {
         NAME: Text = flag("name", "default") => config(name);
 
         /// Path to the data directory (default '${name}.etcd').
-        DATA_DIR: Text<PathBuf> = flag("data-dir", "") => config(data_dir);
+        DATA_DIR: Text<PathBuf> = flag("data-dir", "").critical() => config(data_dir);
 
         /// Path to the dedicated wal directory.
-        WAL_DIR: Optional<PathBuf> = flag("wal-dir", "") => config(wal_dir);
+        WAL_DIR: Optional<PathBuf> = flag("wal-dir", "").critical() => config(wal_dir);
 
         /// Number of committed transactions to trigger a snapshot to disk.
         SNAPSHOT_COUNT: Uint<u64> = flag("snapshot-count", "10000") => config(snapshot_count);
@@ -151,7 +151,7 @@ declare! {
             => config(socket_reuse_address);
 
         /// Enable GRPC gateway.
-        ENABLE_GRPC_GATEWAY: Bool = flag("enable-grpc-gateway", "true") => config(enable_grpc_gateway);
+        ENABLE_GRPC_GATEWAY: Bool = flag("enable-grpc-gateway", "true").critical() => config(enable_grpc_gateway);
 
         /// Enable gRPC server reflection, which lets tools like grpcurl discover services and
         /// messages.
@@ -432,7 +432,7 @@ declare! {
         /// Cost of the bcrypt algorithm for hashing auth passwords, between 4 and 31.
         BCRYPT_COST: Uint<u32> = flag("bcrypt-cost", "10") => config(bcrypt_cost);
 
-        /// Time (in seconds) of the auth-token-ttl.
+        /// Time (in seconds) after which an unused simple token expires.
         AUTH_TOKEN_TTL: Seconds = flag("auth-token-ttl", "300") => config(auth_token_ttl);
     }
 
@@ -445,7 +445,8 @@ declare! {
 
         /// Serve the /debug/busy, /debug/settings and /debug/self-heal HTTP endpoints to clients
         /// that can access all keys on the same port.
-        ENABLE_DEBUG_PAGES: Bool = flag("enable-debug-pages", "true").not_in_etcd() => program(debug_pages);
+        ENABLE_DEBUG_PAGES: Bool = flag("enable-debug-pages", "true").critical().not_in_etcd()
+            => program(debug_pages);
 
         /// Set level of detail for exported metrics, specify 'extensive' to include server side
         /// grpc histogram metrics.
@@ -476,10 +477,10 @@ declare! {
 
         /// Path to the access log (audit log), which records every write and every change to
         /// membership, users and settings. Values are never logged.
-        ACCESS_LOG: Optional<PathBuf> = flag("access-log", "").not_in_etcd() => derived(access_log);
+        ACCESS_LOG: Optional<PathBuf> = flag("access-log", "").critical().not_in_etcd() => derived(access_log);
 
         /// Also record reads in the access log.
-        ACCESS_LOG_READS: Bool = flag("access-log-reads", "false").changeable(2).not_in_etcd()
+        ACCESS_LOG_READS: Bool = flag("access-log-reads", "false").critical().changeable(2).not_in_etcd()
             => config(access_log_reads);
 
         /// Configures the rotation of the access log, like --log-rotation-config-json.

@@ -25,7 +25,9 @@ A setting can be given in three ways:
 
 Durations are written like `100ms` or `1h30m`. Lists are comma-separated. A setting whose name ends
 in `-bytes` takes a unit, such as `8GiB`, in the file and in `etcdctl settings set`, but not as a
-flag or variable. An unknown flag is a fatal error; an unknown variable or key causes a warning.
+flag or variable. An unknown flag is a fatal error. An unknown variable or key causes a warning,
+unless it stands for [a setting that must not be ignored](security.md#settings-that-stop-a-start).
+A negative duration or limit is an error, except for `quota-backend-bytes`.
 
 Each entry has the name, then `=` and the default if there is one, and the type and exceptions in
 parentheses. Settings marked *changeable* can [be changed at runtime](settings.md), and all others

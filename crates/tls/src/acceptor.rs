@@ -31,7 +31,7 @@ use crate::identity::Identity;
 use crate::revocation::Revocations;
 use crate::sessions::SessionValidity;
 use crate::verifier::{AllowedNames, ClientVerifier};
-use crate::{Error, Expiry, Options, Stream, key_exchange, system};
+use crate::{Error, Expiry, Options, Stream, key_exchange};
 use hello::Hello;
 use x509::Certificate;
 
@@ -176,10 +176,12 @@ impl Acceptor {
             // when the process starts.
             Identity::read(options, (cert, key), "client")?;
         }
-        let authorities = match Bundle::read(options)? {
-            None if options.client_cert_auth => Some(Bundle::fixed(system::authorities())),
-            bundle => bundle,
-        };
+        let authorities = Bundle::read(options)?;
+        // DIFF(etcd): etcd then admits whoever has a certificate of a public CA.
+        if options.client_cert_auth && authorities.is_none() {
+            let text = "client certificates cannot be verified without a CA bundle";
+            return Err(Error::Options(text.to_owned()));
+        }
         let protocols: Vec<Vec<u8>> =
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         let trusted = authorities.as_ref().map(Bundle::get);

@@ -38,14 +38,6 @@ impl Bundle {
         HotReloaded::read(sources, parse, report).map(Self).map(Some)
     }
 
-    /// A bundle without a file, which never changes.
-    pub(crate) fn fixed(authorities: Authorities) -> Self {
-        Self(HotReloaded::fixed(Parsed {
-            authorities: Arc::new(authorities),
-            expiries: Vec::new(),
-        }))
-    }
-
     /// Returns the current CAs.
     pub(crate) fn get(&self) -> Arc<Authorities> {
         Arc::clone(&self.0.get().authorities)

@@ -26,7 +26,6 @@ type Parse<T> = Box<dyn Fn(&[&[u8]]) -> Result<T, Error> + Send + Sync>;
 type Report<T> = Box<dyn Fn(&Error) -> Option<T> + Send + Sync>;
 
 /// The files of one value.
-#[derive(Default)]
 pub(crate) struct Sources {
     /// Each path, with its contents if it is in memory, a pipe or a device. Those are never read
     /// again.
@@ -109,23 +108,6 @@ impl<T> HotReloaded<T> {
             malformed_blocks,
         });
         Ok(Self { sources, parse: Box::new(parse), report: Box::new(report), state })
-    }
-
-    /// A value without files.
-    pub(crate) fn fixed(value: T) -> Self {
-        let state = State {
-            value: Arc::new(value),
-            file_versions: Vec::new(),
-            is_stable: true,
-            digest: 0,
-            malformed_blocks: Vec::new(),
-        };
-        Self {
-            sources: Sources::default(),
-            parse: Box::new(|_| Err(Error::Options("tls: there is no file".to_owned()))),
-            report: Box::new(|_| None),
-            state: Mutex::new(state),
-        }
     }
 
     /// Returns the current value, unless that takes reading the files or waiting for a thread that

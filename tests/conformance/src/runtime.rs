@@ -20,7 +20,7 @@ use super::{Setup, exceptions};
 const LIST: &str = "runtime.txt";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT: Wait = Wait::new(TIMEOUT);
-const MEMBER_FLAGS: &str = "--auto-tls --peer-auto-tls --snapshot-count=5 --snapshot-catchup-entries=2 \
+const MEMBER_FLAGS: &str = "--peer-auto-tls --snapshot-count=5 --snapshot-catchup-entries=2 \
     --enable-log-rotation --log-rotation-config-json={\"maxsize\":1}";
 
 /// What the programs inherit from their parent process, and the signal with which it ends them.
@@ -175,8 +175,9 @@ impl Scenario<'_> {
         }
         // The address 0.0.0.0 shows whether the port is open for IPv6 too.
         let port = members[2].health_port;
-        let flags =
-            format!("--log-outputs=n3-logs/new.log --listen-metrics-urls=http://0.0.0.0:{port}");
+        let flags = format!(
+            "--auto-tls --log-outputs=n3-logs/new.log --listen-metrics-urls=http://0.0.0.0:{port}"
+        );
         let third = start(&members[2], &flags)?;
         let log = self.dir.join("n3-logs/new.log");
         WAIT.until("a snapshot", || read(&log).contains("applied snapshot"))?;

@@ -2,7 +2,7 @@
 //!
 //! DIFF(etcd): etcd only says that it does not know the name.
 
-use settings::{Declaration, Sources, table};
+use settings::{Declaration, FileSection, Sources, table};
 
 /// Where a user has written the name of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,10 +88,47 @@ pub(crate) fn advice(name: &str, origin: Origin) -> Option<String> {
 
 /// The setting whose name or key is closest to `name`.
 fn closest_setting(name: &str) -> Option<&'static Declaration> {
+    cobra::closest(name, spellings())
+}
+
+/// The names and keys of all settings. They include the names that CA bundles had up to etcd 3.3.
+fn spellings() -> impl Iterator<Item = (String, &'static Declaration)> {
     let settings = || settings::all().filter(|setting| !setting.is_ignored());
     let names = settings().map(|setting| (setting.name.to_owned(), setting));
     let keys = settings().filter_map(|setting| Some((setting.file_key()?, setting)));
-    cobra::closest(name, names.chain(keys))
+    let old_names = [
+        ("ca-file", &*table::TRUSTED_CA_FILE),
+        ("peer-ca-file", &*table::PEER_TRUSTED_CA_FILE),
+        ("client-transport-security.ca-file", &*table::TRUSTED_CA_FILE),
+        ("peer-transport-security.ca-file", &*table::PEER_TRUSTED_CA_FILE),
+    ];
+    names.chain(keys).chain(old_names.map(|(name, setting)| (name.to_owned(), setting)))
+}
+
+/// The setting that a variable stands for. Other programs have variables with the same prefix, such
+/// as `ETCD_PEER_CERT_DIR`, so the name may differ by only one edit.
+pub(crate) fn meant_by_variable(variable: &str) -> Option<&'static Declaration> {
+    let name = variable.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-");
+    cobra::closest_within(1, &name, spellings())
+}
+
+/// The settings that an unknown key may stand for. `path` is in lower case, and includes the key's
+/// sections.
+pub(crate) fn meant_by_key(path: &str) -> Vec<&'static Declaration> {
+    let path = path.replace('_', "-");
+    let (parent, key) = path.rsplit_once('.').unwrap_or(("", &path));
+    let section = cobra::closest(parent, FileSection::ALL.map(|section| (section.path(), section)));
+    let in_section =
+        section.and_then(|section| closest_setting(&format!("{}.{key}", section.path())));
+    // An unknown section may hold an anchor, whose other keys are overridden on purpose.
+    let is_placed = parent.is_empty() || section.is_some();
+    match in_section.or_else(|| closest_setting(key).filter(|_| is_placed)) {
+        Some(setting) => vec![setting],
+        None => [FileSection::ClientTls, FileSection::PeerTls]
+            .into_iter()
+            .filter_map(|section| section.setting(key))
+            .collect(),
+    }
 }
 
 /// Says where to give a setting that not all origins accept.

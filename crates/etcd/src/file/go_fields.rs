@@ -2,7 +2,7 @@
 //!
 //! etcd documents none of them, but its JSON decoder fills them. Some restrict access, and
 //! `CRLFile` is the only way to name a revocation list in etcd's file. Each key that takes effect
-//! in etcd does so here, and each other one gets a warning.
+//! in etcd does so here. Each other one gets a warning, or is rejected if it is critical.
 
 use server::tls::CipherSuite;
 use settings::types::Urls;
@@ -28,7 +28,7 @@ const OVERRIDDEN_FIELDS: [(&str, &str); 4] = [
     ("clientautotls", "client-transport-security.auto-tls"),
     ("peerautotls", "peer-transport-security.auto-tls"),
     ("hostwhitelist", "host-whitelist"),
-    ("cors", "cors with a text"),
+    ("cors", "cors"),
 ];
 
 /// The same for the fields of `ClientTLSInfo` and `PeerTLSInfo`, with the keys of their sections.
@@ -64,7 +64,7 @@ impl Contents {
             return;
         }
         if let Some((_, replacement)) = OVERRIDDEN_FIELDS.iter().find(|(field, _)| *field == name) {
-            self.warn_without_effect(key, node, replacement);
+            self.read_overridden(key, node, replacement);
         } else if let Some(&(_, flag)) = URL_FIELDS.iter().find(|(field, _)| *field == name) {
             match self.non_empty_value(flag) {
                 Some(_) => self.warn_without_effect(key, node, &format!("only {}", flag.name)),
@@ -94,16 +94,16 @@ impl Contents {
             ("ciphersuites", "peer") => &table::PEER_CIPHER_SUITES,
             ("servername", "peer") => &table::PEER_SERVER_NAME,
             ("insecureskipverify", "peer") => &table::PEER_INSECURE_SKIP_TLS_VERIFY,
-            ("minversion", _) => return self.warn_without_effect(key, node, "tls-min-version"),
-            ("maxversion", _) => return self.warn_without_effect(key, node, "tls-max-version"),
+            ("minversion", _) => return self.read_overridden(key, node, "tls-min-version"),
+            ("maxversion", _) => return self.read_overridden(key, node, "tls-max-version"),
             _ => {
                 let Some((_, replacement)) =
                     OVERRIDDEN_TLS_FIELDS.iter().find(|(field, _)| *field == name)
                 else {
-                    return self.add_unknown_key(key, node.line);
+                    return self.add_unknown_key(key, node);
                 };
                 let replacement = format!("{side}-transport-security.{replacement}");
-                return self.warn_without_effect(key, node, &replacement);
+                return self.read_overridden(key, node, &replacement);
             }
         };
         let text = match (name, scalar(node)) {
@@ -172,6 +172,26 @@ impl Contents {
     fn non_empty_value(&self, flag: &Declaration) -> Option<&Given> {
         let last = &self.values.0[*self.last_assignments.get(flag.name)?];
         Some(last).filter(|assignment| !assignment.text.is_empty())
+    }
+
+    /// Reads a field that etcd overwrites with the setting whose key is `replacement`.
+    fn read_overridden(&mut self, key: &str, node: &Node, replacement: &str) {
+        self.warn_without_effect(key, node, replacement);
+        let has_key = |setting: &&Declaration| setting.file_key().as_deref() == Some(replacement);
+        let meaning = settings::all().find(has_key).and_then(|setting| {
+            let text = match (&node.value, scalar(node).and_then(parse_integer)) {
+                // Go has maps for sets of names, and numbers for the versions of TLS.
+                (Value::Section(names), _) => {
+                    names.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(",")
+                }
+                (_, Some(0x0303)) => "TLS1.2".to_owned(),
+                (_, Some(0x0304)) => "TLS1.3".to_owned(),
+                (_, Some(0)) => return None,
+                _ => to_text(setting, node).ok()??,
+            };
+            Some((setting, text))
+        });
+        self.add_unread(meaning, key, node.line, "etcd does not read that field");
     }
 
     fn warn_without_effect(&mut self, key: &str, node: &Node, replacement: &str) {

@@ -50,6 +50,8 @@ fn booleans_and_durations_have_many_forms() {
     for text in ["100000000", "1e8", "\"100000000\""] {
         check(&format!("warning-apply-duration: {text}"), "warning-apply-duration=100000000ns");
     }
+    let error = read(b"corrupt-check-time: 300").expect_err("seconds are meant");
+    assert!(error.contains("would be nanoseconds"), "{error}");
     check("warning-apply-duration: 100ms", "warning-apply-duration=100ms");
     check_rejected(
         "warning-apply-duration: 5 s",
@@ -208,7 +210,8 @@ fn anchors_are_followed() {
 
 #[test]
 fn unrecognized_keys_are_reported() {
-    let text = "nope: 1\ncert-file: a\nconfig-file: b\nforce: c\npeer-transport-security: {d: e}\n";
+    let text =
+        "nope: 1\ncert-file: ''\nconfig-file: b\nforce: c\npeer-transport-security: {d: e}\n";
     let contents = parse(text.as_bytes()).expect("contents");
     assert!(contents.values.0.is_empty());
     let keys = ["cert-file", "config-file", "force", "nope", "peer-transport-security.d"];
@@ -326,21 +329,15 @@ advertise-client-urls: https://127.0.0.1:1",
 
 #[test]
 fn a_restriction_is_never_dropped_silently() {
-    for text in [
-        "ClientTLSInfo: {TrustedCAFile: a}",
-        "PeerTLSInfo: {AllowedCNs: [a]}",
-        "PeerTLSInfo: {MinVersion: 772}",
-        "HostWhitelist: {a: {}}",
-        "CORS: {a: {}}",
-    ] {
-        assert!(configuration(text).expect(text).1.contains("has no effect, as in etcd"), "{text}");
-    }
+    let text = "PeerTLSInfo: {MinVersion: 772}\ntls-min-version: TLS1.3";
+    assert!(configuration(text).expect(text).1.contains("has no effect, as in etcd"));
     for (text, expected) in [
         ("PeerTLSInfo: {CRLFile: a}\npeer-crl-file: b", "contradicts"),
         ("PeerTLSInfo: {AllowedCN: a}\npeer-transport-security: {allowed-cn: [b]}", "contradicts"),
         ("PeerTLSInfo: {CipherSuites: [1]}", "none of these cipher suites is known"),
         ("PeerTLSInfo: {CipherSuites: [47]}\npeer-auto-tls: true", "is weak"),
         ("PeerTLSInfo: {CipherSuites: [47]}\ncipher-suites: [TLS_AES_128_GCM_SHA256]", "already"),
+        ("CORS: {'https://a': {}}", "would be ignored"),
         ("PeerTLSInfo: a", "must be a section"),
     ] {
         let error = configuration(text).expect_err(text);

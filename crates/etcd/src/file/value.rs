@@ -11,6 +11,9 @@ use super::yaml::{Node, Value};
 use crate::commandline;
 use crate::size;
 
+/// The shortest duration that may be written without a unit, apart from 0.
+const NANOS_MIN: i128 = 100_000;
+
 const EXPECTED_RULES: &str =
     "expected a list of rules like \"- /tenants/* keys=1000\", without a colon after the prefix";
 
@@ -54,6 +57,12 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
             number.ok_or_else(type_error)?.to_string()
         }
         Kind::Duration => match parse_integer(&text) {
+            // DIFF(etcd): etcd accepts such a number, whose author has another unit in mind.
+            Some(1..NANOS_MIN) => {
+                return Err(format!(
+                    "{text:?} would be nanoseconds; add a unit, as in {text}s, or write the duration in nanoseconds"
+                ));
+            }
             Some(nanos) => format!("{nanos}ns"),
             None => text.clone(),
         },

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cobra::go;
 use server::{AutoCompaction, Config, Url};
-use settings::{Declaration, Values, table};
+use settings::{Declaration, Kind, Values, table};
 
 use super::{default_host, discovery, logging, security, traces};
 use crate::diagnostic::Diagnostic;
@@ -134,8 +134,6 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
     };
     let number = go::parse_int(retention, 10).ok().filter(|&number| number >= 0);
     let unit = if is_periodic { HOUR } else { 1 };
-    // Like etcd, this accepts a duration in revision mode, too, and uses its nanoseconds as the
-    // number of revisions.
     let amount = match number {
         Some(number) => number.checked_mul(unit),
         None => Some(go::parse_duration(retention).map_err(|reason| {
@@ -149,7 +147,11 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
         Some(amount @ 1..) if is_periodic => {
             Ok(Some(AutoCompaction::Periodic(Duration::from_nanos(amount.unsigned_abs()))))
         }
-        Some(amount @ 1..) => Ok(Some(AutoCompaction::Revision(amount))),
+        Some(amount @ 1..) if number.is_some() => Ok(Some(AutoCompaction::Revision(amount))),
+        // DIFF(etcd): etcd retains a revision for each nanosecond, and so never compacts.
+        Some(1..) => Err(format!(
+            "--auto-compaction-retention={retention} is a duration, but --auto-compaction-mode=revision needs a number of revisions; give one, or use the mode periodic"
+        )),
         _ => Err(format!("error parsing CompactionRetention: {retention:?} is out of range")),
     }
 }
@@ -168,10 +170,7 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
         let formatted = go::duration(nanos);
         return Err(format!("--compact-hash-check-time must be >0 (set to {formatted})"));
     }
-    let max_learners = values.signed(&table::MAX_LEARNERS);
-    if max_learners < 0 {
-        return Err(format!("--max-learners must be >=0 (set to {max_learners})"));
-    }
+    check_signs(values)?;
     let client_io_threads = config.front_door_threads;
     let max_threads = Config::FRONT_DOOR_THREADS_MAX;
     if client_io_threads > max_threads {
@@ -182,16 +181,30 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
     config.validate()
 }
 
-#[cfg(test)]
-mod tests;
+/// Rejects negative durations and limits.
+///
+/// DIFF(etcd): for etcd, such a value means the default or "off", or causes a panic later.
+fn check_signs(values: &Values) -> Result<(), String> {
+    // A negative quota turns the quota off.
+    for setting in settings::all().filter(|setting| !setting.is(&table::QUOTA_BACKEND_BYTES)) {
+        let text = values.text(setting);
+        let is_negative = match setting.kind {
+            Kind::Duration => go::parse_duration(text).is_ok_and(i64::is_negative),
+            Kind::Int => go::parse_int(text, 0).is_ok_and(i64::is_negative),
+            _ => false,
+        };
+        if is_negative {
+            let Declaration { name, default, .. } = setting;
+            return Err(format!(
+                "--{name} is negative (set to {text}); correct it, or remove it to use {default}"
+            ));
+        }
+    }
+    Ok(())
+}
 
 /// Rejects what would silently leave a protection off. The server checks the values themselves.
 fn check_space_settings(values: &Values) -> Result<(), String> {
-    if values.nanos(&table::AUTO_FREE_RETENTION) < 0 {
-        return Err(
-            "--auto-free-retention is negative; give a time like 5m, or 0 to turn it off".into()
-        );
-    }
     if values.all(&table::PREFIX_QUOTAS).count() > 1 {
         return Err(
             "--prefix-quotas is given twice; put all rules into one, with commas between them"
@@ -202,3 +215,6 @@ fn check_space_settings(values: &Values) -> Result<(), String> {
     mvcc::quota::Rules::check_list(values.text(&table::PREFIX_QUOTAS))
         .map_err(|reason| format!("--prefix-quotas: {reason}"))
 }
+
+#[cfg(test)]
+mod tests;

@@ -41,7 +41,7 @@ fn service(values: &Values) -> Result<DiscoveryService, String> {
     service.keepalive_time = values.get(&table::DISCOVERY_KEEPALIVE_TIME);
     service.keepalive_timeout = values.get(&table::DISCOVERY_KEEPALIVE_TIMEOUT);
     service.tls = tls(values);
-    service.login = credentials(values);
+    service.login = credentials(values)?;
     Ok(service)
 }
 
@@ -58,14 +58,20 @@ fn tls(values: &Values) -> Option<tls::Options> {
     if is_plaintext { None } else { Some(options) }
 }
 
-fn credentials(values: &Values) -> Option<DiscoveryLogin> {
+/// DIFF(etcd): etcd ignores a user without a password, and a password without a user.
+fn credentials(values: &Values) -> Result<Option<DiscoveryLogin>, String> {
     if let Some(token) = values.get(&table::DISCOVERY_AUTH_TOKEN) {
-        return Some(DiscoveryLogin::Token(token));
+        return Ok(Some(DiscoveryLogin::Token(token)));
     }
-    let user = values.get(&table::DISCOVERY_USER)?;
-    if let Some(password) = values.get(&table::DISCOVERY_PASSWORD) {
-        return Some(DiscoveryLogin::Password(user, password));
-    }
-    let (name, password) = user.split_once(':')?;
-    Some(DiscoveryLogin::Password(name.to_owned(), password.to_owned()))
+    let login = match (values.get(&table::DISCOVERY_USER), values.get(&table::DISCOVERY_PASSWORD)) {
+        (None, None) => return Ok(None),
+        (Some(user), Some(password)) => Some((user, password)),
+        (Some(user), None) => {
+            user.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
+        }
+        (None, Some(_)) => None,
+    };
+    let (user, password) =
+        login.ok_or("both --discovery-user and --discovery-password must be set, or neither")?;
+    Ok(Some(DiscoveryLogin::Password(user, password)))
 }

@@ -17,7 +17,7 @@ const PRECONDITIONS: [&str; 6] = [
     "--auto-tls --peer-auto-tls --auto-compaction-retention=1 --access-log=a --enable-distributed-tracing",
     "--log-outputs=a",
     "--log-outputs=a --enable-log-rotation",
-    "--discovery-token=a --discovery-endpoints=a:1 --discovery-user=a",
+    "--discovery-token=a --discovery-endpoints=a:1 --discovery-user=a:b",
     "--discovery-srv=a",
 ];
 
@@ -49,6 +49,11 @@ fn outcome(values: &Values) -> Option<String> {
     Some(format!("{converted:?} {:?}", debug_endpoints(values)))
 }
 
+/// The settings of discovery, whose login [`outcome`] does not show.
+fn discovery(values: &Values) -> Option<server::Discovery> {
+    convert(values).ok()?.0.discovery
+}
+
 /// Two sets of valid values that differ only in this setting, and have different outcomes.
 fn effective_change(setting: &'static Declaration) -> Option<(Values, Values)> {
     for line in PRECONDITIONS {
@@ -59,7 +64,9 @@ fn effective_change(setting: &'static Declaration) -> Option<(Values, Values)> {
             let mut after = before.clone();
             after.replace(Given { setting, text: (*text).to_owned(), source: Source::CommandLine });
             if commandline::check(setting, text).is_ok()
-                && outcome(&after).is_some_and(|outcome| outcome != outcome_before)
+                && outcome(&after).is_some_and(|outcome| {
+                    outcome != outcome_before || discovery(&after) != discovery(&before)
+                })
             {
                 return Some((before, after));
             }

@@ -114,12 +114,25 @@ fn zero_is_the_default_where_it_would_make_no_sense() {
 
 #[test]
 fn numbers_beyond_what_is_used_are_the_largest_one() {
-    let line = "--max-txn-ops=18446744073709551615 --bootstrap-defrag-threshold-megabytes=18446744073709551615 --max-learners=9223372036854775807 --backend-batch-limit=-1";
+    let line = "--max-txn-ops=18446744073709551615 --bootstrap-defrag-threshold-megabytes=18446744073709551615 --max-learners=9223372036854775807";
     let config = run(line, &[]).expect("options").config;
     assert_eq!((config.max_txn_ops, config.max_learners), (usize::MAX, i64::MAX as usize));
     assert_eq!(config.bootstrap_defrag_threshold_bytes, u64::MAX);
-    assert_eq!(config.backend_batch_limit, 10_000);
     assert!(rejection("--heartbeat-interval=18446744073709551615").contains("--election-timeout"));
+}
+
+#[test]
+fn only_the_quota_may_be_negative() {
+    for setting in settings::flags() {
+        let value = match setting.kind {
+            settings::Kind::Duration => "-1s",
+            settings::Kind::Int => "-1",
+            _ => continue,
+        };
+        let text = rejection(&format!("--{}={value}", setting.name));
+        let is_quota = setting.is(&table::QUOTA_BACKEND_BYTES);
+        assert_eq!(text.contains(setting.name), !is_quota, "{}: {text}", setting.name);
+    }
 }
 
 #[test]
@@ -193,6 +206,10 @@ fn the_discovery_user_may_include_the_password() {
     assert_eq!(config.discovery, Some(Discovery::Service(Box::new(service))));
     let expected_text = crate::secrets::redact_args(line.split(' ')).last();
     assert_eq!(expected_text.as_deref(), Some("--discovery-user=u:(secret)"));
+    for half in ["--discovery-user=u", "--discovery-password=p"] {
+        let line = format!("--discovery-token=t --discovery-endpoints=a:1 {half}");
+        assert!(rejection(&line).starts_with("both --discovery-user and"), "{half}");
+    }
 }
 
 #[test]
@@ -322,6 +339,7 @@ fn retention_is_hours_a_duration_or_revisions() {
         ("periodic", "", None),
         ("revision", "1000", Some(AutoCompaction::Revision(1000))),
         ("revision", "0", None),
+        ("revision", "0s", None),
     ] {
         let line = format!("--auto-compaction-mode={mode} --auto-compaction-retention={retention}");
         let options = run(&line, &[]).expect("options");
@@ -339,4 +357,6 @@ fn retention_is_hours_a_duration_or_revisions() {
     ] {
         assert_eq!(rejection(&format!("--auto-compaction-retention={retention}")), expected);
     }
+    let line = "--auto-compaction-mode=revision --auto-compaction-retention=5m";
+    assert!(rejection(line).contains("needs a number of revisions"));
 }

@@ -12,7 +12,8 @@ use crate::support::works;
 fn serves_under(name: &str, wrapper: &[&str]) {
     let scratch = Scratch::new(name);
     let log = format!("--log-outputs=stderr,{}", scratch.join("logs/etcd.log").display());
-    let flags = ["--snapshot-count=2", "--auto-tls", "--self-heal", "--enable-log-rotation", &log];
+    let flags =
+        ["--snapshot-count=2", "--peer-auto-tls", "--self-heal", "--enable-log-rotation", &log];
     let launch = Launch::new(&scratch.data()).flags(&flags).under(wrapper);
     for key in [b"a", b"b"] {
         let server = launch.start();

@@ -226,7 +226,11 @@ fn without_authentication_only_a_reload_changes_the_path_of_a_tls_file() {
         let files = format!(
             "{{cert-file: server.crt, key-file: server.key, trusted-ca-file: ca.crt, crl-file: '{crl}'}}"
         );
-        let text = format!("client-transport-security: {files}\npeer-transport-security: {files}");
+        let text = format!(
+            "client-transport-security: {files}\npeer-transport-security: {files}\n\
+             listen-client-urls: http://127.0.0.1:0,https://127.0.0.1:0\n\
+             listen-peer-urls: https://127.0.0.1:0"
+        );
         configure(&scratch, &text)
     };
     let server = write("").start();
@@ -266,6 +270,7 @@ fn a_tls_file_that_cannot_be_used_is_rejected_at_once() {
     fs::File::create(scratch.join("huge")).and_then(|file| file.set_len(1 << 32)).expect("a file");
     let mut flags = [authority.flags(""), authority.flags("peer-")].concat();
     flags.push("--listen-client-urls=https://127.0.0.1:0".to_owned());
+    flags.push("--listen-peer-urls=https://127.0.0.1:0".to_owned());
     flags.push(format!("--client-crl-file={}", authority.path("revoked.crl")));
     let launch = with(Launch::new(&scratch.data()), &flags);
     let server = launch.env("ETCD_ALLOW_TLS_PATH_CHANGES", "true").start();
@@ -314,6 +319,7 @@ fn a_key_from_a_pipe_stays_when_another_path_changes() {
     make_pipe(&pipe);
     std::thread::spawn(move || fs::write(pipe, key).expect("written"));
     let launch = with(Launch::new(&scratch.data()), &authority.flags("peer-"));
-    let server = launch.flags(&["--allow-tls-path-changes"]).start();
+    let flags = ["--allow-tls-path-changes", "--listen-peer-urls=https://127.0.0.1:0"];
+    let server = launch.flags(&flags).start();
     set(&server, &json!({"peer-crl-file": authority.path("revoked.crl")}));
 }

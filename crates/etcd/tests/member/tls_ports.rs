@@ -204,7 +204,7 @@ fn a_member_reports_weak_suites_and_the_expiry_of_its_certificates() {
     let suites =
         "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_GCM_SHA256";
     let launch = with(Launch::new(&scratch.data()), &authority.flags("peer-")).flags(&[suites]);
-    let server = launch.start();
+    let server = launch.flags(&["--listen-peer-urls=https://127.0.0.1:0"]).start();
     let series = |name: &str, kind: &str, file: &str| {
         let labels = format!("common_name={name:?},file={:?},kind={kind:?}", authority.path(file));
         format!("etcd_tls_certificate_expiration_timestamp_seconds{{{labels},position=\"1\"}} ")

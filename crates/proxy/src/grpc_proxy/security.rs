@@ -10,8 +10,32 @@ use crate::flags;
 
 /// The results of [`for_clients`] and [`for_members`]. The flags of both may name the same pipe.
 pub(super) fn read(input: &Input) -> Result<(Option<Acceptor>, Option<Options>), String> {
+    check_enforcement(input)?;
     let base_options = Options::default();
     Ok((for_clients(input, &base_options)?, for_members(input, &base_options)?))
+}
+
+/// Rejects flags that would be ignored.
+///
+/// DIFF(etcd): etcd starts with them.
+fn check_enforcement(input: &Input) -> Result<(), String> {
+    let is_given = |name: &str| flags::text(input, name).is_some();
+    if is_given("client-crl-file") && !is_given("trusted-ca-file") {
+        return Err("--client-crl-file would be ignored, because no client is asked for a certificate; add --trusted-ca-file, or remove it".to_owned());
+    }
+    if is_given("trusted-ca-file") && !is_given("cert-file") {
+        return Err(
+            "--trusted-ca-file needs --cert-file and --key-file, also with --auto-tls".to_owned()
+        );
+    }
+    let is_plaintext = |endpoint: &String| endpoint.to_ascii_lowercase().starts_with("http://");
+    let has_no_tls = !is_given("discovery-srv") && input.list("endpoints").iter().all(is_plaintext);
+    match ["cacert", "cert", "key"].into_iter().find(|name| is_given(name)) {
+        Some(name) if has_no_tls => Err(format!(
+            "--{name} would be ignored, because no URL in --endpoints has TLS; use https:// there, or remove it"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Warns now and daily about certificates that expire soon, and renews that of `--auto-tls`.

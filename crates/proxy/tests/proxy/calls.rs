@@ -189,6 +189,12 @@ fn invalid_flags_are_rejected() {
             (&["--resolver-ttl=5"], "invalid resolver-prefix"),
             (&["--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"], "greater than max"),
             (&["--auto-tls", "--self-signed-cert-validity=0"], "greater than 0"),
+            (&["--client-crl-file=a"], "add --trusted-ca-file"),
+            (&["--client-crl-file=a", "--cert-file=b", "--key-file=c"], "add --trusted-ca-file"),
+            (&["--auto-tls", "--trusted-ca-file=a"], "needs --cert-file"),
+            (&["--grpc-keepalive-min-time=-1s"], "is negative"),
+            (&["--insecure-skip-tls-verify", "false"], "is not a valid flag"),
+            (&["--max-send-bytes=-1"], "is negative"),
             (&["--metrics-addr=127.0.0.1:0"], "expected a URL"),
             (&["--listen-addr", &setup.member], "address already in use"),
         ] {
@@ -196,6 +202,11 @@ fn invalid_flags_are_rejected() {
             assert!(error.contains(expected), "{error}");
         }
         assert!(proxy("", &[]).await.is_err());
+        let error = proxy("http://127.0.0.1:0", &["--cacert=a"]).await.expect_err("no TLS");
+        assert!(error.to_string().contains("--cacert would be ignored"), "{error}");
+        let gateway = ["gateway", "start", "--listen-addr=127.0.0.1:0", "--trusted-ca-file=a"];
+        let error = ::proxy::start(&gateway.map(String::from)).await.expect_err("no records");
+        assert!(error.contains("--trusted-ca-file would be ignored"), "{error}");
         Ok(())
     });
 }

@@ -62,13 +62,17 @@ fn log_bytes(resources: Resources) -> usize {
 /// # Errors
 /// If an option or a key cannot be used; the log has the details.
 pub(crate) fn auth_settings(config: &Config) -> Result<Login, LaunchError> {
-    let options = LoginOptions {
+    let login = login_options(config).read(&config.client_tls);
+    login.map_err(|err| LaunchError::Login(err.to_string()))
+}
+
+pub(super) fn login_options(config: &Config) -> LoginOptions {
+    LoginOptions {
         auth_token: config.auth_token.clone(),
         auth_token_ttl: config.auth_token_ttl,
         bcrypt_cost: config.bcrypt_cost,
         client_cert_auth: config.client_tls.client_cert_auth,
-    };
-    options.read(&config.client_tls).map_err(|err| LaunchError::Login(err.to_string()))
+    }
 }
 
 /// The options of the replica, which runs Raft.

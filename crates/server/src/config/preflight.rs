@@ -24,7 +24,7 @@ impl Config {
             config.check_join(&options.extra_settings).err(),
             options::apply_settings(&config, &options.extra_settings).err(),
             Self::check_standby(&options.extra_settings).err(),
-            Security::load(&config).err(),
+            self.check_tls_enforcement().and_then(|()| Security::load(&config)).err(),
             options::auth_settings(&config).err(),
             if uses_initial_cluster {
                 config.check_initial_cluster().err().map(Into::into)

@@ -27,6 +27,7 @@ impl Security {
     /// Reads the certificates, or creates them, checks that the URLs can be served, and warns about
     /// certificates that expire soon.
     pub(crate) fn load(config: &Config) -> Result<Self, LaunchError> {
+        config.check_tls_enforcement()?;
         let tls_error = |error: tls::Error| LaunchError::Tls(error.to_string());
         let peers = peer_options(config)?;
         check_peer_urls(config, &peers)?;
@@ -121,19 +122,6 @@ fn or_self_signed<'a>(
         .map_err(|error| {
             LaunchError::Tls(format!("failed to get {side} self-signed certs: {error}"))
         })?;
-    // No client certificate is requested, because there is no CA that could have issued one.
-    let has_allowed_names =
-        !configured.allowed_common_names.is_empty() || !configured.allowed_host_names.is_empty();
-    if configured.client_cert_auth
-        || configured.trusted_ca.is_some()
-        || configured.crl.is_some()
-        || has_allowed_names
-    {
-        warn!(
-            "{side} auto TLS asks for no certificates, as in etcd: the CA bundle, the revocation list and the allowed \
-             names are ignored; give a certificate and a key to enforce them"
-        );
-    }
     self_signed.cipher_suites = configured.cipher_suites;
     self_signed.min_version = configured.min_version;
     self_signed.max_version = configured.max_version;

@@ -28,7 +28,7 @@ use Settings::{File, Flags, Variables};
 
 /// The settings, the doctor's exit code, and texts in its findings. Certificates are in `../tls`.
 #[rustfmt::skip]
-const CASES: [(Settings, i32, &[&str]); 21] = [
+const CASES: [(Settings, i32, &[&str]); 24] = [
     (Flags("--snapshot-count 10000"), 0, &[]),
     (Flags("--enable-v2 --experimental-initial-corrupt-check=true --logger zap --proxy off"), 2, &["-enable-v2", "-experimental-initial-corrupt-check", "-proxy"]),
     (Flags("--pre-vote false"), 2, &["is not a valid flag"]),
@@ -40,6 +40,9 @@ const CASES: [(Settings, i32, &[&str]); 21] = [
     (Flags("--peer-cert-file=missing.crt --peer-key-file=../tls/server.key"), 2, &["missing.crt"]),
     (Flags("--peer-cert-file=../tls/server.crt --peer-key-file=../tls/alice.key"), 2, &["does not match"]),
     (Flags("--peer-cert-file=../tls/expired-server.crt --peer-key-file=../tls/expired-server.key"), 1, &["has expired", "scheme is HTTP"]),
+    (Flags("--peer-client-cert-auth"), 2, &["--listen-peer-urls"]),
+    (Flags("--auto-compaction-mode=revision --auto-compaction-retention=5m"), 2, &["is a duration"]),
+    (File("", "--client-cert-auth"), 2, &["would be ignored"]),
     (Flags("--max-cluster-version=3.4"), 2, &["--max-cluster-version must be"]),
     (Flags("--join"), 2, &["--join needs --self-heal"]),
     (Flags("--backend-bbolt-freelist-type=array"), 1, &["has no effect"]),

@@ -12,6 +12,8 @@ use super::{Login, Provider};
 
 /// The default time after which a signed token expires, even if it is used.
 const DEFAULT_JWT_TTL: Duration = Duration::from_secs(300);
+/// The options of signed tokens.
+const JWT_OPTIONS: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
 /// The costs that bcrypt supports.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
@@ -23,7 +25,8 @@ pub struct LoginOptions {
     pub auth_token: String,
     /// `--auth-token-ttl`: the TTL of an unused simple token; zero means the default.
     pub auth_token_ttl: Duration,
-    /// `--bcrypt-cost`: the binary logarithm of the work to hash a password.
+    /// `--bcrypt-cost`: the binary logarithm of the work to hash a password; zero means the
+    /// default.
     pub bcrypt_cost: u32,
     /// `--client-cert-auth`: whether the common name of a client's certificate is the name of its
     /// user.
@@ -49,6 +52,9 @@ pub enum LoginError {
     /// read, an unknown method.
     #[error("auth: invalid auth options")]
     Options,
+    /// An option would have no effect, or cannot mean what it says.
+    #[error("{0}")]
+    Ineffective(String),
     /// A key for signed tokens is missing or not valid.
     #[error(transparent)]
     Keys(#[from] KeyError),
@@ -61,6 +67,7 @@ impl LoginOptions {
     /// # Errors
     /// [`LoginError`], with etcd's error messages.
     pub fn read(&self, files: &tls::Options) -> Result<Login, LoginError> {
+        self.check()?;
         let provider = self.provider(files)?;
         let default = Self::default();
         let ttl = if self.auth_token_ttl.is_zero() {
@@ -68,22 +75,52 @@ impl LoginOptions {
         } else {
             self.auth_token_ttl
         };
-        let cost = if COSTS.contains(&self.bcrypt_cost) {
-            self.bcrypt_cost
-        } else {
-            warn!(
-                "min-cost" = COSTS.start(),
-                "max-cost" = COSTS.end(),
-                "default-cost" = default.bcrypt_cost,
-                "given-cost" = self.bcrypt_cost,
-                "use default bcrypt cost instead of the invalid given cost"
-            );
-            default.bcrypt_cost
-        };
+        let cost = if self.bcrypt_cost == 0 { default.bcrypt_cost } else { self.bcrypt_cost };
         Ok(Login::new(provider, ttl, cost, self.client_cert_auth))
     }
 
-    fn provider(&self, files: &tls::Options) -> Result<Provider, LoginError> {
+    /// Checks that each option takes effect. This reads no file.
+    ///
+    /// DIFF(etcd): etcd ignores such options, or uses their defaults.
+    ///
+    /// # Errors
+    /// Names the option, and what to change.
+    pub fn check(&self) -> Result<(), LoginError> {
+        let reject = |reason: String| Err(LoginError::Ineffective(reason));
+        let cost = self.bcrypt_cost;
+        if cost != 0 && !COSTS.contains(&cost) {
+            let (min, max) = COSTS.into_inner();
+            return reject(format!("--bcrypt-cost must be from {min} to {max} (set to {cost})"));
+        }
+        let (kind, options) = self.parse_auth_token()?;
+        match (kind, options.keys().next()) {
+            ("simple", Some(name)) => {
+                return reject(format!(
+                    "--auth-token=simple would ignore the option {name:?}; remove it, and set the TTL with --auth-token-ttl"
+                ));
+            }
+            ("jwt", _) => {}
+            _ => return Ok(()),
+        }
+        if let Some(name) = options.keys().find(|name| !JWT_OPTIONS.contains(name)) {
+            let known = JWT_OPTIONS.join(", ");
+            return reject(format!("--auth-token=jwt has no option {name:?}; there are {known}"));
+        }
+        let ttl = jwt_ttl(&options)?;
+        if ttl.is_zero() {
+            return reject("the ttl in --auth-token must be positive, such as ttl=5m".to_owned());
+        }
+        if ![Duration::ZERO, Self::default().auth_token_ttl, ttl].contains(&self.auth_token_ttl) {
+            let seconds = self.auth_token_ttl.as_secs();
+            return reject(format!(
+                "--auth-token-ttl would be ignored with JWTs; remove it, and put ttl={seconds}s into --auth-token"
+            ));
+        }
+        Ok(())
+    }
+
+    /// The kind of the tokens, and its options.
+    fn parse_auth_token(&self) -> Result<(&str, BTreeMap<&str, &str>), LoginError> {
         let text = self.auth_token.as_str();
         let mut parts = text.split(',');
         let kind = parts.next().unwrap_or_default();
@@ -101,6 +138,11 @@ impl LoginOptions {
                 return Err(LoginError::Options);
             }
         }
+        Ok((kind, options))
+    }
+
+    fn provider(&self, files: &tls::Options) -> Result<Provider, LoginError> {
+        let (kind, options) = self.parse_auth_token()?;
         match kind {
             "" => Ok(Provider::Disabled),
             "simple" => Ok(Provider::Simple),
@@ -113,41 +155,40 @@ impl LoginOptions {
     }
 }
 
+fn invalid(reason: &str) -> LoginError {
+    error!(error = reason, "problem loading JWT options");
+    LoginError::Options
+}
+
+/// The TTL of signed tokens; zero if it is negative.
+fn jwt_ttl(options: &BTreeMap<&str, &str>) -> Result<Duration, LoginError> {
+    let Some(text) = options.get("ttl").filter(|text| !text.is_empty()) else {
+        return Ok(DEFAULT_JWT_TTL);
+    };
+    let nanos = gotext::parse_duration(text).map_err(|reason| invalid(&reason))?;
+    Ok(Duration::from_nanos(u64::try_from(nanos).unwrap_or(0)))
+}
+
 fn jwt_provider(
     options: &BTreeMap<&str, &str>,
     files: &tls::Options,
 ) -> Result<Provider, LoginError> {
-    let invalid = |reason: String| {
-        error!(error = reason, "problem loading JWT options");
-        LoginError::Options
-    };
     let option = |name: &str| options.get(name).copied().filter(|value| !value.is_empty());
-    let ttl = match option("ttl").map(gotext::parse_duration) {
-        None => DEFAULT_JWT_TTL,
-        // With a negative TTL, tokens are already expired when issued, as in etcd.
-        Some(Ok(nanos)) => Duration::from_nanos(u64::try_from(nanos).unwrap_or(0)),
-        Some(Err(reason)) => return Err(invalid(reason)),
-    };
+    let ttl = jwt_ttl(options)?;
     let read = |name: &str| {
         let contents = option(name).map(|path| files.read_file(Path::new(path)));
-        contents.transpose().map_err(|err| invalid(err.to_string()))
+        contents.transpose().map_err(|err| invalid(&err.to_string()))
     };
     let public_key = read("pub-key")?;
     let private_key = read("priv-key")?;
     let name = option("sign-method").unwrap_or_default();
     let method = Method::from_name(name).ok_or_else(|| {
         let names: Vec<&str> = Method::ALL.iter().map(|method| method.name()).collect();
-        invalid(format!(
+        invalid(&format!(
             "auth: invalid auth signature method {name:?}; there are {}",
             names.join(", ")
         ))
     })?;
-    let supported = ["sign-method", "pub-key", "priv-key", "ttl"];
-    let unknown: Vec<&str> =
-        options.keys().copied().filter(|name| !supported.contains(name)).collect();
-    if !unknown.is_empty() {
-        warn!(keys = ?unknown, "unknown JWT options");
-    }
     let jwt = Jwt::new(method, private_key.as_deref(), public_key.as_deref()).inspect_err(|err| {
         let unreadable_key = match err {
             KeyError::PrivatePem => private_key.as_deref(),
@@ -183,7 +224,6 @@ mod tests {
             |ttl: &str| Ok(format!("Signed {{ jwt: Jwt {{ method: Hs256, .. }}, ttl: {ttl} }}"));
         let cases = [
             ("simple".to_owned(), Ok("Simple".to_owned())),
-            ("simple,ttl=5".to_owned(), Ok("Simple".to_owned())),
             (String::new(), Ok("Disabled".to_owned())),
             ("other".to_owned(), Err(LoginError::Options)),
             ("jwt".to_owned(), Err(LoginError::Options)),
@@ -192,8 +232,7 @@ mod tests {
             ("jwt,sign-method=HS256".to_owned(), Err(KeyError::Missing.into())),
             ("jwt,sign-method=HS256,priv-key=/none/such".to_owned(), Err(LoginError::Options)),
             (format!("jwt,sign-method=HS256,{key}"), hs256("300s")),
-            (format!("jwt,sign-method=HS256,x=y,ttl=1h1m,{key}"), hs256("3660s")),
-            (format!("jwt,sign-method=HS256,ttl=-1s,{key}"), hs256("0ns")),
+            (format!("jwt,sign-method=HS256,ttl=1h1m,{key}"), hs256("3660s")),
             (format!("jwt,sign-method=HS256,ttl=5,{key}"), Err(LoginError::Options)),
             (format!("jwt,sign-method=HS256,{key},{key}"), Err(LoginError::Options)),
             (format!("jwt,sign-method=HS256,{key}=x"), Err(LoginError::Options)),
@@ -206,10 +245,32 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_bcrypt_cost_falls_back_to_the_default() {
-        for (input, used) in [(3, 10), (4, 4), (31, 31), (32, 10)] {
-            let options = LoginOptions { bcrypt_cost: input, ..Default::default() };
-            assert_eq!(options.read(&tls::Options::default()).expect("options").bcrypt_cost, used);
+    fn an_option_takes_effect_or_is_rejected() {
+        for (auth_token, ttl, bcrypt_cost, rejection) in [
+            ("simple", 60, 4, None),
+            ("simple", 0, 0, None),
+            ("jwt,ttl=10m", 300, 31, None),
+            ("jwt,ttl=1m", 60, 10, None),
+            ("simple", 300, 3, Some("--bcrypt-cost")),
+            ("simple", 300, 32, Some("--bcrypt-cost")),
+            ("simple,ttl=5", 300, 10, Some("--auth-token-ttl")),
+            ("jwt,tll=1m", 300, 10, Some("\"tll\"")),
+            ("jwt,ttl=-1s", 300, 10, Some("positive")),
+            ("jwt", 60, 10, Some("ttl=60s")),
+        ] {
+            let options = LoginOptions {
+                auth_token: auth_token.to_owned(),
+                auth_token_ttl: Duration::from_secs(ttl),
+                bcrypt_cost,
+                ..Default::default()
+            };
+            match rejection {
+                None => assert_eq!(options.check(), Ok(()), "{options:?}"),
+                Some(text) => {
+                    let error = options.read(&tls::Options::default()).expect_err(text);
+                    assert!(error.to_string().contains(text), "{error}");
+                }
+            }
         }
     }
 }
