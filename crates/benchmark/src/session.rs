@@ -185,7 +185,7 @@ impl Session {
         for endpoint in endpoints {
             let Ok(status) = client.status(endpoint).await else { continue };
             if let Some(leader) = members.iter().find(|member| member.id == status.leader) {
-                return Ok(leader.client_urls.clone());
+                return Ok(client.urls_of(leader));
             }
         }
         Err(Failure::from("failed to find a leader endpoint"))

@@ -2,7 +2,7 @@
 //! to the Raft log: alarms are read from the status, because the `Alarm` RPC needs a quorum.
 
 pub(crate) mod certificates;
-mod command_line;
+pub(crate) mod command_line;
 mod hashes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,6 +21,7 @@ use std::time::Duration;
 pub use check::Check;
 pub use checks::command_at;
 pub use gather::certificates::common_name_at;
+pub use gather::command_line::command_line;
 pub use no_space::{alarm_cause, no_space_causes};
 pub use releases::{Releases, observed_conditions, query_auth_condition};
 pub use report::{Finding, NotChecked, Report, Severity};

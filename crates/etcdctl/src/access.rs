@@ -6,6 +6,7 @@ use tls::{Connector, Options};
 
 use crate::exit::{ERROR, Exit};
 use crate::log::Peer;
+use crate::session::variable;
 use crate::{output, password, terminal};
 
 /// The user's credentials.
@@ -72,6 +73,24 @@ impl SecurityConfig {
         Ok(destination)
     }
 
+    /// Rejects an endpoint without TLS if the flags demand TLS.
+    ///
+    /// DIFF(etcd): upstream etcdctl connects to it.
+    pub(crate) fn check_endpoints(
+        &self,
+        input: &Input,
+        target: Target,
+        endpoints: &[String],
+    ) -> Result<(), Exit> {
+        let flag = target.flag("insecure-transport");
+        match endpoints.iter().find(|endpoint| !self.peer(endpoint).uses_tls) {
+            Some(endpoint) if !input.bool(&flag) => Err(Exit::arguments(format!(
+                "--{flag}=false demands TLS, but {endpoint:?} has none; use https://, or remove the flag"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// The user that this client authenticates as. As in the server, a password or token takes
     /// precedence over the certificate.
     pub(crate) fn user_name(&self) -> Option<String> {
@@ -123,6 +142,24 @@ impl SecurityConfig {
     }
 }
 
+/// Rejects `--insecure-transport false` and the like, which turn the flag on and add an argument.
+///
+/// DIFF(etcd): upstream etcdctl takes `false` for a key.
+pub(crate) fn reject_detached_values(argv: &[Vec<u8>]) -> Result<(), Exit> {
+    let words: Vec<_> = argv.iter().map(|word| String::from_utf8_lossy(word)).collect();
+    let is_switch = |word: &str| {
+        (word.starts_with("--insecure-") || word == "--dest-insecure-transport")
+            && !word.contains('=')
+    };
+    let mut pairs = words.windows(2).take_while(|pair| pair[0] != "--");
+    match pairs.find(|pair| is_switch(&pair[0]) && pair[1].eq_ignore_ascii_case("false")) {
+        Some([flag, _]) => {
+            Err(Exit::arguments(format!("`{flag} false` turns the flag on; write {flag}=false")))
+        }
+        _ => Ok(()),
+    }
+}
+
 const KEY_MISMATCH_ERROR: &str = "tls: private key does not match public key";
 /// How etcd's other errors about files begin.
 const ETCD_ERROR_PREFIXES: [&str; 3] = ["tls: failed to ", "tls: found ", "x509: malformed"];
@@ -160,7 +197,9 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     }
     let user = target.text(input, "user");
     let password = target.text(input, "password");
-    if user.is_empty() {
+    // An exported password serves those commands that name a user.
+    let is_exported = std::env::var_os(variable("password")).is_some() && target == Target::Primary;
+    if user.is_empty() && (password.is_empty() || is_exported) {
         return Ok(Credentials::Anonymous);
     }
     let (name, password) = if !password.is_empty() {
@@ -170,14 +209,16 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     } else {
         (user, terminal::read_password(prompt, |error| Exit::new(ERROR, error))?)
     };
-    if !name.is_empty() {
-        password::check(&password);
+    // DIFF(etcd): upstream etcdctl then acts without a user, or as that of its certificate.
+    if name.is_empty() || password.is_empty() {
+        let [user, password] = ["user", "password"].map(|name| target.flag(name));
+        let part = if name.is_empty() { "user name" } else { "password" };
+        return Err(Exit::arguments(format!(
+            "the {part} is empty; give both with --{user} and --{password} or their variables, or neither"
+        )));
     }
-    // As in upstream etcdctl, authentication requires both a name and a password.
-    Ok(match name.is_empty() || password.is_empty() {
-        true => Credentials::Anonymous,
-        false => Credentials::Password { name, password },
-    })
+    password::check(&password);
+    Ok(Credentials::Password { name, password })
 }
 
 #[cfg(test)]
@@ -215,8 +256,6 @@ mod tests {
             ("", "nobody"),
             ("--user=ann:a:b", "ann a:b"),
             ("--user=ann:x --password=y", "ann:x y"),
-            ("--user=ann:", "nobody"),
-            ("--password=y", "nobody"),
             ("--user=ann:x --auth-jwt-token=t", "token t"),
             ("--cacert=x", "nobody, TLS"),
             ("--insecure-skip-tls-verify", "nobody, TLS"),
@@ -227,6 +266,18 @@ mod tests {
         ] {
             let line = format!("get k {flags}");
             assert_eq!(access(line.trim(), Target::Primary), expected, "{flags}");
+        }
+    }
+
+    #[test]
+    fn half_a_login_is_rejected() {
+        for (flags, expected) in [
+            ("--user=ann:", "128 the password is empty"),
+            ("--user=:x", "128 the user name is empty"),
+            ("--password=y", "128 the user name is empty"),
+        ] {
+            let result = access(&format!("get k {flags}"), Target::Primary);
+            assert!(result.starts_with(expected), "{flags}: {result}");
         }
     }
 
@@ -243,7 +294,6 @@ mod tests {
             ("--auth-jwt-token=e30.eyJ1c2VybmFtZSI6N30.x", None),
             ("--auth-jwt-token=e30.WyJib2IiXQ.x", None),
             ("--auth-jwt-token=simple.12", None),
-            ("--user=ann:", None),
             ("--insecure-skip-tls-verify", None),
         ] {
             let name = read(&format!("ui {flags}"), Target::Primary)

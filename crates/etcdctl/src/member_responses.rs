@@ -5,7 +5,7 @@ use gotext::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::command::endpoint::endpoints_without_tls_downgrade;
+use crate::command::endpoint::endpoints;
 use crate::debug_endpoint::{self, DebugEndpoint};
 use crate::exit::{BAD_ARGUMENTS, ERROR, Exit};
 use crate::output;
@@ -52,7 +52,7 @@ pub(crate) fn query_each<T: DeserializeOwned>(
     session.own_format()?;
     let mut responses = Vec::new();
     let mut result = Ok(());
-    for endpoint in endpoints_without_tls_downgrade(session).map_err(Exit::printable)? {
+    for endpoint in endpoints(session).map_err(Exit::printable)? {
         let response = match session.client_at(&endpoint) {
             Ok(client) => session
                 .wait(debug_endpoint.query(&client, &endpoint, json_body))

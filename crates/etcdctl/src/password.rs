@@ -7,25 +7,42 @@ use std::io::BufRead;
 
 use stdio::prompt::LINE_BYTES_MAX;
 
+use crate::exit::Exit;
 use crate::{output, tokenizer};
 
-/// Reads the first word of a line.
-pub(crate) fn first_word(input: impl BufRead) -> String {
+/// Reads a line that has one word.
+///
+/// DIFF(etcd): upstream etcdctl takes the first word of any line for the password.
+pub(crate) fn only_word(input: impl BufRead) -> Result<String, Exit> {
     let mut bytes = Vec::new();
-    // If nothing can be read, the password is empty, and the server decides about it.
-    let _ = input.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes);
+    let length = input
+        .take(LINE_BYTES_MAX as u64)
+        .read_until(b'\n', &mut bytes)
+        .map_err(|error| Exit::arguments(format!("cannot read the password: {error}")))?;
+    if length == LINE_BYTES_MAX {
+        return Err(Exit::arguments("the password is too long; check where it comes from"));
+    }
     let line = String::from_utf8_lossy(&bytes);
-    // DIFF(etcd): upstream etcdctl also ends the word at a blank that is not ASCII.
-    let is_blank = |c| u8::try_from(c).is_ok_and(tokenizer::is_blank);
-    let word = line.trim().split(is_blank).next().unwrap_or_default().trim_end();
-    if word != line.trim() && !word.contains('\0') {
-        warn(
-            "has several words, and only the first is used; to use all, leave out --interactive=false and give the line twice",
-        );
-    } else if word != line.trim_ascii() && !word.contains('\0') {
+    let word = line.trim();
+    check_new(word)?;
+    if word.contains(|c| u8::try_from(c).is_ok_and(tokenizer::is_blank)) {
+        return Err(Exit::arguments(
+            "the password has several words, and --interactive=false reads only one; leave out that flag, and give the line twice",
+        ));
+    }
+    if word != line.trim_ascii() {
         warn("has an invisible blank at one end, which is left out; remove it from the input");
     }
-    word.to_owned()
+    Ok(word.to_owned())
+}
+
+/// Rejects a new password in which characters were replaced, because other passwords would match
+/// it too.
+pub(crate) fn check_new(password: &str) -> Result<(), Exit> {
+    if password.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(Exit::arguments("the password is not UTF-8; save it as UTF-8"));
+    }
+    Ok(())
 }
 
 /// Warns if the password is empty, or has characters that its owner cannot see or type.
@@ -36,7 +53,7 @@ pub(crate) fn check(password: &str) {
             || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
     };
     warn(if password.is_empty() {
-        "is empty, so this tool cannot log in with it; check where it comes from"
+        "is empty, so nobody can log in with it; check where it comes from"
     } else if password.contains('\0') {
         "has zero bytes, as UTF-16 does, which count as a part of it; save it as UTF-8"
     } else if password.starts_with('\u{feff}') {

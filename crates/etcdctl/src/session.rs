@@ -9,12 +9,12 @@ use client::{Client, Config, ConnectError, EtcdError, ResponseHeader};
 use cobra::Input;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::access::{Credentials, SecurityConfig, Target};
+use crate::access::{self, Credentials, SecurityConfig, Target};
 use crate::command_output::CommandOutput;
 use crate::exit::{BAD_CONNECTION, BAD_FEATURE, ERROR, Exit, to_etcd_error};
 use crate::log::{CLIENT_LOGGER, Peer};
 use crate::printer::{Format, Printer};
-use crate::{discovery, log, output};
+use crate::{discovery, log, output, table};
 
 /// The function that runs a command.
 pub(crate) type Action = fn(&mut Session) -> Result<(), Exit>;
@@ -112,7 +112,10 @@ impl Session {
     /// Reads the environment variables and the global flags, in the same order as upstream etcdctl.
     /// `command_variables` are the variables that the command reads itself.
     pub(crate) fn configure(&mut self, command_variables: &[&str]) -> Result<(), Exit> {
+        access::reject_detached_values(&self.argv)?;
         self.read_environment(command_variables)?;
+        // DIFF(etcd): upstream etcdctl accepts negative timeouts and limits.
+        self.input.reject_negative(table::GLOBAL).map_err(Exit::arguments)?;
         if self.input.bool("debug") {
             for (name, value, _) in self.input.inherited() {
                 output::stderr(&format!(
@@ -125,6 +128,7 @@ impl Session {
         let lookup_timeout = self.dial_timeout() + self.timeout();
         self.endpoints = discovery::endpoints(&self.input, lookup_timeout)?;
         self.access = SecurityConfig::read(&self.input, Target::Primary)?;
+        self.access.check_endpoints(&self.input, Target::Primary, &self.endpoints)?;
         self.printer = Printer::new(&self.input.text("write-out"), self.input.bool("hex"))?;
         Ok(())
     }
@@ -146,7 +150,9 @@ impl Session {
             {
                 // DIFF(etcd): upstream etcdctl treats invalid values as zero, even for timeouts,
                 // and most commands use the command timeout before ETCDCTL_COMMAND_TIMEOUT is read.
-                let _ = self.input.set_from_environment(name, value);
+                self.input.set_from_environment(name, value).map_err(|error| {
+                    Exit::arguments(format!("{}: {error}; correct or unset it", variable(name)))
+                })?;
             }
         }
         for (name, value) in &variables {
@@ -282,7 +288,9 @@ impl Session {
 
     /// See [`SecurityConfig::destination`].
     pub(crate) fn destination_access(&self) -> Result<SecurityConfig, Exit> {
-        self.access.destination(&self.input)
+        let access = self.access.destination(&self.input)?;
+        access.check_endpoints(&self.input, Target::Destination, &[self.arg(0)])?;
+        Ok(access)
     }
 
     /// See [`SecurityConfig::user_name`].

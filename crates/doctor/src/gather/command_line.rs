@@ -11,12 +11,18 @@ struct Vars {
     cmdline: Vec<String>,
 }
 
-/// The ID of the member, if its command line is served and has `--force-new-cluster`.
-pub(super) async fn id_if_forced(client: &Client, member: &Member) -> Option<u64> {
-    let url = &member.observation.as_ref().ok()?.url;
+/// The command line of the member at `url`, which begins with the binary; `None` if it is not
+/// served there.
+pub async fn command_line(client: &Client, url: &str) -> Option<Vec<String>> {
     let response = client.http(url, "/debug/vars", None).await.ok()?;
     let Vars { cmdline } = serde_json::from_slice(&response.body).ok()?;
-    forces_new_cluster(&cmdline).then_some(member.entry.id)
+    Some(cmdline)
+}
+
+/// The ID of the member, if its command line is served and has `--force-new-cluster`.
+pub(super) async fn id_if_forced(client: &Client, member: &Member) -> Option<u64> {
+    let arguments = command_line(client, &member.observation.as_ref().ok()?.url).await?;
+    forces_new_cluster(&arguments).then_some(member.entry.id)
 }
 
 /// As in Go, a flag has one or two dashes, and its last value counts. A configuration file replaces

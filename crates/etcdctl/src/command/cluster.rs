@@ -168,16 +168,6 @@ pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
 /// Completes a message about a member that has client URLs, but none for [`Client::urls_of`].
 pub(crate) const NO_URL: &str = "advertises no client URL of the kind of --endpoints. If those all have TLS, no login is sent without it";
 
-/// Connects to the endpoints, and lists the members.
-pub(crate) fn members(session: &Session) -> Result<(Client, Vec<Member>), Exit> {
-    let client = session
-        .connect(session.endpoints())
-        .map_err(|exit| Exit { code: ERROR, ..exit })?
-        .with_timeout(session.timeout());
-    let response = session.rpc("Cluster/MemberList", client.member_list());
-    Ok((client, response.map_err(|error| list_failure(&error))?.members))
-}
-
 /// Lists the members. If no quorum confirms the list soon, it is the local list of one member.
 pub(crate) fn last_known_members(session: &Session, client: &Client) -> Result<Vec<Member>, Exit> {
     /// Enough for a linearizable read over a slow link.

@@ -14,11 +14,12 @@ use crate::output;
 use crate::progress::with_spinner;
 use crate::session::{Connector, Session};
 
-/// The endpoints of the flag, or those of all members with `--cluster`.
+/// The endpoints of the flag, or with `--cluster` the [`member_urls`].
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     if session.input.bool("cluster") {
-        let (_, members) = cluster::members(session)?;
-        Ok(members.into_iter().flat_map(|member| member.client_urls).collect())
+        // DIFF(etcd): upstream etcdctl also sends the password to URLs without TLS.
+        let client = session.connect(session.endpoints());
+        member_urls(session, &client.map_err(|exit| Exit { code: ERROR, ..exit })?)
     } else if !session.input.text("discovery-srv").is_empty() {
         // DIFF(etcd): upstream etcdctl looks up the SRV records, and then uses `--endpoints`
         // anyway.
@@ -26,16 +27,6 @@ pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     } else {
         Ok(session.input.list("endpoints").to_vec())
     }
-}
-
-/// Like [`endpoints`], for the commands that upstream etcdctl lacks. That tool also authenticates
-/// at URLs without TLS; these do not.
-pub(crate) fn endpoints_without_tls_downgrade(session: &Session) -> Result<Vec<String>, Exit> {
-    if !session.input.bool("cluster") {
-        return endpoints(session);
-    }
-    let client = session.connect(session.endpoints());
-    member_urls(session, &client.map_err(|exit| Exit { code: ERROR, ..exit })?)
 }
 
 /// The client URLs of all members, except those that would downgrade TLS. This needs no quorum.

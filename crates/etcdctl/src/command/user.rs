@@ -31,6 +31,7 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
         }
     };
     if let Some(password) = &password {
+        password::check_new(password)?;
         password::check(password);
     }
     let client = session.client()?;
@@ -41,11 +42,11 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     session.print_done(format!("User {user} created"), response.header)
 }
 
-/// Reads a new password: typed twice, or with `--interactive=false` the first word of a line on
+/// Reads a new password: typed twice, or with `--interactive=false` a line with one word on
 /// standard input.
 fn read_new_password(session: &Session, user: &str) -> Result<String, Exit> {
     if !session.input.bool("interactive") {
-        return Ok(password::first_word(io::stdin().lock()));
+        return password::only_word(io::stdin().lock());
     }
     let read_password = |prompt: String| {
         let failed = |error| Exit::arguments(format!("failed to ask password: {error}"));
@@ -97,6 +98,7 @@ pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
     let user = only_argument(session, "user passwd command requires user name as its argument")?;
     let password = read_new_password(session, &user)?;
+    password::check_new(&password)?;
     password::check(&password);
     let client = session.client()?;
     let call = client.user_change_password(user, password);

@@ -6,6 +6,9 @@ use std::process::Command;
 use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use testkit::process::{self, Output};
 
+/// An endpoint for commands that end before they connect.
+const NO_MEMBER: &str = "http://127.0.0.1:0";
+
 /// Runs a command line whose words are separated by single spaces.
 fn run(endpoint: &str, variables: &[(&str, &str)], line: &str, input: &[u8]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
@@ -31,21 +34,52 @@ fn a_doubtful_password_is_kept_with_a_warning_that_does_not_show_it() {
     assert_ends(&run("user add bob:s3cret\r", b""), 0, "carriage return");
     assert_ends(&run("user add eve", b"\xef\xbb\xbfs3cret\ns3cret\n"), 128, "byte order mark");
     assert_eq!(run("auth enable", b"").code, 0);
-    assert_ends(&run("--user=ann get a", b"\n"), 1, "is empty");
+    assert_ends(&run("--user=ann get a", b"\n"), 128, "is empty");
     for (input, stored, warning) in [
         (&b" s3cret \r\n"[..], &b"s3cret"[..], ""),
         (b"\xc2\xa0s3cret\xe3\x80\x80\n", b"s3cret", "invisible blank"),
         (b"s3\xc2\xa0cret\n", b"s3\xc2\xa0cret", "invisible character"),
-        (b"s3cret and more\n", b"s3cret", "only the first"),
         (b"\xef\xbb\xbfs3cret\r\n", b"\xef\xbb\xbfs3cret", "byte order mark"),
-        (b"\xff\xfes\x003\0\r\0\n\0", b"\xff\xfes\x003\0", "UTF-16"),
-        (b"s3cr\xe9t\n", b"s3cr\xe9t", "not UTF-8"),
     ] {
         let output = run("--user=root:root user passwd ann --interactive=false", input);
         assert_ends(&output, 0, warning);
         assert!(!String::from_utf8_lossy(&output.stderr).contains("s3"));
         assert_eq!(run("--user=ann user get ann", stored).code, 0, "{}", input.escape_ascii());
     }
+}
+
+#[test]
+fn a_password_is_not_stored_in_part() {
+    let long = vec![b'a'; 1 << 16];
+    for (input, cause) in [
+        (&b"s3cret and more\n"[..], "several words"),
+        (b"s3cret\tmore\n", "several words"),
+        (b"\xff\xfes\x003\0\r\0\n\0", "not UTF-8"),
+        (b"s3cr\xe9t\n", "not UTF-8"),
+        (&long, "too long"),
+    ] {
+        for command in ["add", "passwd"] {
+            let line = format!("user {command} ann --interactive=false");
+            assert_ends(&run(NO_MEMBER, &[], &line, input), 128, cause);
+        }
+    }
+}
+
+#[test]
+fn a_setting_that_would_be_ignored_stops_the_command() {
+    for (variable, value, cause) in [
+        ("ETCDCTL_INSECURE_TRANSPORT", "no", "ETCDCTL_INSECURE_TRANSPORT"),
+        ("ETCDCTL_INSECURE_DISCOVERY", "off", "ETCDCTL_INSECURE_DISCOVERY"),
+        ("ETCDCTL_KEEPALIVE_TIME", "5", "ETCDCTL_KEEPALIVE_TIME"),
+        ("ETCDCTL_KEEPALIVE_TIME", "-5s", "is negative"),
+        ("ETCDCTL_MAX_RECV_BYTES", "-1", "is negative"),
+        ("ETCDCTL_INSECURE_TRANSPORT", "false", "demands TLS"),
+        ("ETCDCTL_USER", "root:", "password is empty"),
+    ] {
+        assert_ends(&run(NO_MEMBER, &[(variable, value)], "get a", b""), 128, cause);
+    }
+    let output = run(NO_MEMBER, &[], "get a --insecure-transport false", b"");
+    assert_ends(&output, 128, "write --insecure-transport=false");
 }
 
 #[test]

@@ -8,11 +8,10 @@ use std::process::{self, Stdio};
 use cobra::{Command, Flag, Kind};
 use doctor::{Finding, NotChecked, Report, Severity};
 use platform::fs;
-use serde::Deserialize;
 
 use crate::exit::{ERROR, Exit};
 use crate::printable::escape;
-use crate::server_binary;
+use crate::server_binary::{self, CheckConfigOutput, Problem};
 use crate::session::{Action, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
@@ -46,21 +45,6 @@ const FLAGS: &[Flag] = &[
 ];
 
 const CHECK: &str = "settings";
-
-/// The output of `etcd check-config`.
-#[derive(Deserialize)]
-struct CheckConfigOutput {
-    starts: bool,
-    problems: Vec<Problem>,
-}
-
-#[derive(Deserialize)]
-struct Problem {
-    stops_start: bool,
-    message: String,
-    details: Vec<String>,
-    advice: Option<String>,
-}
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let CheckConfigOutput { starts, problems } =
@@ -103,25 +87,9 @@ fn run_server_check(session: &mut Session) -> Result<CheckConfigOutput, Exit> {
     super::configure(session)?;
     let arguments = arguments(session)?;
     let server = find_server(&session.input.text("server"))?;
-    let to_exit =
-        |reason: String| Exit::new(ERROR, format!("{} check-config: {reason}", server.display()));
-    let mut command = process::Command::new(&server);
-    let output = command.arg("check-config").args(arguments).stdin(Stdio::inherit()).output();
-    let output = output.map_err(|error| to_exit(error.to_string()))?;
-    serde_json::from_slice(&output.stdout).map_err(|_| {
-        to_exit(explain_missing_result(output.status.code(), &output.stderr)).printable()
-    })
-}
-
-/// Explains a run of `etcd check-config` that has printed no result. A release without that command
-/// takes the word for an invalid flag, and exits with 1. A release that has the command exits with
-/// 1 only after printing a result.
-fn explain_missing_result(exit_code: Option<i32>, stderr: &[u8]) -> String {
-    let stderr_text = String::from_utf8_lossy(stderr);
-    match exit_code == Some(1) || stderr_text.trim().is_empty() {
-        true => "no verdict; use the server of this release".to_owned(),
-        false => stderr_text.trim().to_owned(),
-    }
+    let mut command = process::Command::new(server);
+    server_binary::check_config(command.stdin(Stdio::inherit()), &arguments)
+        .map_err(|reason| Exit::new(ERROR, reason).printable())
 }
 
 /// The arguments of `etcd check-config`.
@@ -158,43 +126,13 @@ fn is_server_variable(variable: &std::ffi::OsStr) -> bool {
     variable.as_encoded_bytes().starts_with(b"ETCD_")
 }
 
-/// Finds quorate's server binary. Before a migration, the first `etcd` on PATH is usually
-/// upstream's.
 fn find_server(configured: &str) -> Result<PathBuf, Exit> {
-    if !configured.is_empty() {
-        if !is_quorate_binary(Path::new(configured)) {
-            return Err(Exit::arguments(format!(
-                "--server: {configured:?} is not quorate's server"
-            )));
-        }
-        return Ok(PathBuf::from(configured));
+    if configured.is_empty() {
+        let missing = || format!("{}; name it with --server", server_binary::NOT_FOUND);
+        return server_binary::find().ok_or_else(|| Exit::arguments(missing()));
     }
-    let exe_dir = env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
-    let path = env::var_os("PATH").unwrap_or_default();
-    let dirs = exe_dir.into_iter().chain(env::split_paths(&path)).filter(|dir| dir.is_absolute());
-    let mut binaries = dirs.map(|dir| dir.join(format!("etcd{}", env::consts::EXE_SUFFIX)));
-    binaries.find(|binary| is_quorate_binary(binary)).ok_or_else(|| {
-        Exit::arguments(
-            "quorate's server is neither beside this program nor on PATH; name it with --server",
-        )
-    })
-}
-
-/// A binary that cannot be run is skipped, like upstream etcd.
-fn is_quorate_binary(binary: &Path) -> bool {
-    server_binary::is_quorate(binary).unwrap_or(false)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::explain_missing_result;
-
-    #[test]
-    fn the_exit_code_distinguishes_an_old_server_from_an_unreadable_source() {
-        let too_old = "no verdict; use the server of this release";
-        assert_eq!(explain_missing_result(Some(1), b"failed to verify flags\n"), too_old);
-        assert_eq!(explain_missing_result(None, b""), too_old);
-        let unreadable = "check-config.env: no such file or directory";
-        assert_eq!(explain_missing_result(Some(2), unreadable.as_bytes()), unreadable);
+    if !server_binary::is_quorate(Path::new(configured)).unwrap_or(false) {
+        return Err(Exit::arguments(format!("--server: {configured:?} is not quorate's server")));
     }
+    Ok(PathBuf::from(configured))
 }

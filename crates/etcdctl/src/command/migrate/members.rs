@@ -198,6 +198,11 @@ impl Node {
         None
     }
 
+    /// The member's command line, if it serves that.
+    pub(super) async fn command_line(&self) -> Option<Vec<String>> {
+        doctor::command_line(&self.client, &self.endpoint).await
+    }
+
     /// A message about the member, if it has keys that a migration would drop.
     pub(super) async fn v2_keys(&self) -> Option<String> {
         doctor::v2_keys(&self.client, &self.name(), &self.endpoint, &self.status.version).await

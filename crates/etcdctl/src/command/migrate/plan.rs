@@ -4,6 +4,7 @@
 mod agreement;
 mod checks;
 mod releases;
+mod settings;
 mod steps;
 
 use std::thread;
@@ -163,6 +164,7 @@ async fn make_plan(
     ];
     if !matches!(goal, Goal::Rollback(_)) {
         checks.extend(checks::v2_keys(&nodes, session.input.bool("drop-v2-keys")).await);
+        checks.extend(settings::check(&nodes, &steps).await);
     }
     let rollback_release = match goal {
         Goal::Rollback(release) => Some(release),

@@ -133,14 +133,16 @@ fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
     let timeout = interval(input, "command-timeout")?;
     let ping_time = interval(input, "keepalive-time")?;
     let ping_timeout = interval(input, "keepalive-timeout")?;
-    let tls = tls(input)?;
+    let tls = tls(input)?.or(demanded_tls(input)?);
     if let Some(tls) = &tls {
         tls.check()?;
     }
     let user = input.text("user");
     let password = input.text("password");
+    let is_exported = std::env::var_os("ETCDCTL_PASSWORD").is_some();
     let credentials = match user.split_once(':') {
-        _ if user.is_empty() => None,
+        _ if user.is_empty() && (password.is_empty() || is_exported) => None,
+        _ if user.is_empty() => return Err(Failure::arguments("--password needs --user")),
         _ if !password.is_empty() => Some((user, password)),
         Some((name, password)) => Some((name.to_owned(), password.to_owned())),
         None => Some((user, stdio::prompt::ask("Password: ")?)),
@@ -174,4 +176,22 @@ fn tls(input: &Input) -> Result<Option<Tls>> {
         tls = Some(tls.unwrap_or_default().skip_verification());
     }
     Ok(tls)
+}
+
+/// TLS with the system's CAs, if etcdctl's variable demands it for the endpoints and the password
+/// that come from its other variables.
+fn demanded_tls(input: &Input) -> Result<Option<Tls>> {
+    const VARIABLE: &str = "ETCDCTL_INSECURE_TRANSPORT";
+    let value = std::env::var_os(VARIABLE).unwrap_or_default();
+    let reject = |reason: String| Failure::arguments(format!("{VARIABLE}: {reason}"));
+    if value.is_empty()
+        || gotext::parse_bool(&value.to_string_lossy())
+            .map_err(|error| reject(error.to_string()))?
+    {
+        return Ok(None);
+    }
+    match endpoints(input).iter().find(|name| name.to_ascii_lowercase().starts_with("http://")) {
+        Some(name) => Err(reject(format!("{name:?} has no TLS; use https://, or unset it"))),
+        None => Ok(Some(Tls::new())),
+    }
 }
