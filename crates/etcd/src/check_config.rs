@@ -20,7 +20,7 @@ mod warnings;
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
-use server::{LaunchError, LaunchOptions};
+use server::{LaunchError, LaunchOptions, tls};
 use settings::table;
 
 use self::env_file::Variables;
@@ -213,7 +213,7 @@ fn godebug_problem(config: &server::Config, godebug: &str) -> Option<Problem> {
         &config.listen_metrics_urls,
     ];
     let uses_tls = urls.into_iter().flatten().any(|url| url.is_secure());
-    let error = server::tls::check_godebug(godebug).err().filter(|_| uses_tls)?;
+    let error = tls::check_godebug(godebug).err().filter(|_| uses_tls)?;
     Some(Problem::error(error.to_string()))
 }
 

@@ -105,6 +105,9 @@ pub enum LaunchError {
     /// An option or a key for tokens can't be used.
     #[error("{0}")]
     Login(String),
+    /// A security setting would be ignored.
+    #[error("{0}")]
+    Unenforced(String),
     /// The access log can't be opened.
     #[error("cannot open the access log {}: {source}", path.display())]
     #[non_exhaustive]

@@ -51,7 +51,7 @@ impl Config {
     #[doc(hidden)]
     pub fn check_enforcement(&self) -> Result<(), LaunchError> {
         self.check_tls_enforcement()?;
-        options::login_options(self).check().map_err(|error| LaunchError::Login(error.to_string()))
+        options::login_options(self).check().map_err(options::login_error)
     }
 
     pub(super) fn check_tls_enforcement(&self) -> Result<(), LaunchError> {
@@ -69,7 +69,7 @@ impl Config {
                     has_tls(&self.listen_peer_urls),
                 )
             })
-            .map_err(LaunchError::Unsupported)
+            .map_err(LaunchError::Unenforced)
     }
 
     /// The files for clients serve only listeners, which include those for metrics.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::Version;
 use platform::{Clock, OsClock, Resources};
 use replica::boot;
-use rpc::{Limits, Login, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
+use rpc::{Limits, Login, LoginError, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
 use settings::ExtraSettings;
 
 pub(crate) use self::apply_settings::apply_settings;
@@ -62,8 +62,14 @@ fn log_bytes(resources: Resources) -> usize {
 /// # Errors
 /// If an option or a key cannot be used; the log has the details.
 pub(crate) fn auth_settings(config: &Config) -> Result<Login, LaunchError> {
-    let login = login_options(config).read(&config.client_tls);
-    login.map_err(|err| LaunchError::Login(err.to_string()))
+    login_options(config).read(&config.client_tls).map_err(login_error)
+}
+
+pub(super) fn login_error(error: LoginError) -> LaunchError {
+    match error {
+        LoginError::Ineffective(reason) => LaunchError::Unenforced(reason),
+        error => LaunchError::Login(error.to_string()),
+    }
 }
 
 pub(super) fn login_options(config: &Config) -> LoginOptions {

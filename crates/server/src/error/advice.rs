@@ -155,6 +155,7 @@ fn launch_advice(error: &LaunchError, words: &MemberWords) -> String {
         E::Tls(_) => {
             "check that this user can read the certificates and keys, and inspect them with `openssl x509 -noout -text -in FILE`. `etcd check-config FLAGS` checks the result without starting"
         }
+        E::Unenforced(_) => CORRECT_SETTING,
         E::Login(_) => {
             "correct --auth-token, or the key files that it names. `etcd check-config FLAGS` checks the result without starting"
         }
