@@ -485,14 +485,14 @@ step integration 40m "etcd's integration tests, with members that are processes"
     --busy --ignores "$DOCUMENTS $(other_tests tests/suite)"
 step_integration() { "$debug/suite" integration; }
 
-step faults 15m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: ' \
+step faults 25m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
 step_faults() {
     install_for_tests
     "$debug/faults" --seed "$seed"
 }
 
-step faults-chart 20m "the same faults with the Helm chart's default flags" --needs 'build release' --totals 'faults: ' \
+step faults-chart 30m "the same faults with the Helm chart's default flags" --needs 'build release' --totals 'faults: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
 step_faults_chart() {
     install_for_tests

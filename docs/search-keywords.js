@@ -87,6 +87,8 @@ globalThis.searchKeywords = {
     'oom killed, oomkilled, out of memory, high memory usage, memory leak, high cpu usage, throttling, gomaxprocs gomemlimit, cgroup, too many open files, ulimit nofile, systemd start operation timed out, filesystem ext4 xfs, ssd wear',
   'reference/housekeeping':
     'wal files piling up, wal directory large, safe to delete wal, purge old snap files, max-wals max-snapshots, failed to purge, background jobs, periodic tasks, when auto compaction runs, unbounded growth',
+  'reference/guarantees':
+    'api guarantees, consistency model, strict serializability, linearizability, durability, atomic transactions, watch ordering, mutual exclusion, jepsen',
   'reference/inspection':
     'read db file offline, inspect snapshot contents, view keys without running server, decode wal entries, etcd-dump-logs, etcd-dump-db, bbolt boltdb browser, buckets, auger, snapshot status, offline defrag, forensics, surgery',
   'reference/integrity':
