@@ -31,6 +31,10 @@ pub(crate) struct AuthState {
 pub(crate) struct Account {
     pub(crate) user: User,
     pub(crate) is_root: bool,
+    /// The auth revisions since which the user has existed, and has had this password. They are not
+    /// stored, so for a user who was read from a database they are that database's revision.
+    pub(crate) created_revision: u64,
+    pub(crate) password_revision: u64,
 }
 
 impl AuthState {
@@ -45,7 +49,25 @@ impl AuthState {
     /// Adds or replaces a user.
     pub(crate) fn put_user(&mut self, user: User) {
         let is_root = user.roles.binary_search_by(|role| role[..].cmp(ROOT.as_bytes())).is_ok();
-        self.users.insert(user.name.clone(), Arc::new(Account { user, is_root }));
+        let old = self.account(&user.name);
+        let created_revision = old.map_or(self.revision, |old| old.created_revision);
+        let password_revision = old
+            .filter(|old| old.user.password == user.password)
+            .map_or(self.revision, |old| old.password_revision);
+        let account = Account { user, is_root, created_revision, password_revision };
+        self.users.insert(account.user.name.clone(), Arc::new(account));
+    }
+
+    /// Continues the account from an earlier state. Returns false if the user is gone or has
+    /// another password, and so may have been deleted and added again.
+    pub(crate) fn continue_account(&mut self, old: &Account) -> bool {
+        let new = self.account(&old.user.name);
+        let Some(new) = new.filter(|new| new.user.password == old.user.password) else {
+            return false;
+        };
+        let account = Account { user: new.user.clone(), is_root: new.is_root, ..*old };
+        self.users.insert(old.user.name.clone(), Arc::new(account));
+        true
     }
 
     /// Adds or replaces a role, which has the permissions `added` instead of `revoked`. If any are

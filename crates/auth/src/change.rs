@@ -205,7 +205,7 @@ impl Change<'_> {
         let user = self.user(name)?;
         self.backend.delete(Bucket::AuthUsers, name);
         self.bump_revision().users.remove(user.name);
-        self.drop_tokens(name);
+        self.tokens.extend(TokenChange::user_dropped(name));
         self.log_messages.push(LogMessage::UserDeleted(lossy_name(name), lossy_names(&user.roles)));
         Ok(())
     }
@@ -220,13 +220,8 @@ impl Change<'_> {
         self.log_messages
             .push(LogMessage::PasswordChanged(lossy_name(&request.name), lossy_names(&user.roles)));
         self.put_user(user);
-        self.drop_tokens(&request.name);
+        self.tokens.extend(TokenChange::user_dropped(&request.name));
         Ok(())
-    }
-
-    /// Only users whose names are UTF-8 have tokens here.
-    fn drop_tokens(&mut self, name: &[u8]) {
-        self.tokens.extend(str::from_utf8(name).map(|name| TokenChange::UserDropped(name.into())));
     }
 
     fn grant_role(&mut self, request: UserRole) -> Result<()> {

@@ -10,7 +10,7 @@ use api::etcdserverpb::request_op::Request;
 use bytes::Bytes;
 use known_bugs::known_bug;
 
-use crate::auth_state::{Account, AuthState};
+use crate::auth_state::{Account, AuthState, ROOT};
 use crate::interval_tree::{TieBreak, Tree};
 use crate::intervals::{self, End};
 use crate::{Access, Identity};
@@ -50,6 +50,43 @@ impl Reader {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.state.revision
+    }
+
+    /// Whether authentication is enabled, or may be on members that are ahead: the user root
+    /// exists, without whom it cannot be enabled.
+    #[must_use]
+    pub fn may_be_enabled(&self) -> bool {
+        self.is_enabled() || self.has_user(ROOT)
+    }
+
+    /// A number that orders the states of all members. Unlike the revision, it also grows when
+    /// authentication is enabled.
+    #[must_use]
+    pub fn epoch(&self) -> u64 {
+        self.revision().wrapping_mul(2) | u64::from(self.is_enabled())
+    }
+
+    /// Whether this user exists.
+    #[must_use]
+    pub fn has_user(&self, name: &str) -> bool {
+        self.state.account(name.as_bytes()).is_some()
+    }
+
+    /// Whether a user of the `earlier` state was deleted, even if the name is in use again.
+    #[must_use]
+    pub fn was_deleted_since(&self, earlier: &Self, name: &str) -> bool {
+        let created_at = |reader: &Self| {
+            reader.state.account(name.as_bytes()).map(|account| account.created_revision)
+        };
+        created_at(earlier).is_some_and(|revision| created_at(self) != Some(revision))
+    }
+
+    /// Whether the user may have been deleted, or got another password, after authenticating.
+    #[must_use]
+    pub fn is_revoked(&self, identity: &Identity) -> bool {
+        let account = self.state.account(identity.name.as_bytes());
+        let valid_since = account.map_or(self.revision(), |account| account.password_revision);
+        (1..valid_since).contains(&identity.revision)
     }
 
     /// Whether this reader is still up to date. Data that was read with its permissions may only be

@@ -70,7 +70,10 @@ impl Store {
         Ok(Self { reader: Reader { state: Arc::new(state), ..Reader::default() } })
     }
 
-    /// Replaces all users and roles by those in the database of a snapshot.
+    /// Replaces all users and roles by those in the database of a snapshot, and drops the tokens
+    /// that the skipped entries would have dropped.
+    ///
+    /// DIFF(etcd): etcd keeps all tokens.
     ///
     /// # Errors
     /// As [`Store::restore`].
@@ -80,11 +83,15 @@ impl Store {
         tokens: &mut Vec<TokenChange>,
     ) -> Result<(), RestoreError> {
         let was_enabled = self.reader.is_enabled();
-        self.reader.state = Self::restore(backend)?.reader.state;
-        self.outdate_readers(was_enabled);
-        if self.reader.is_enabled() {
-            tokens.push(TokenChange::Enabled);
+        let mut state = Arc::unwrap_or_clone(Self::restore(backend)?.reader.state);
+        for (name, account) in self.reader.state.users.iter() {
+            if !state.continue_account(account) {
+                tokens.extend(TokenChange::user_dropped(name));
+            }
         }
+        tokens.push(if state.is_enabled { TokenChange::Enabled } else { TokenChange::AllDropped });
+        self.reader.state = Arc::new(state);
+        self.outdate_readers(was_enabled);
         Ok(())
     }
 

@@ -35,6 +35,13 @@ pub enum TokenChange {
     Enabled,
 }
 
+impl TokenChange {
+    /// Only users whose names are UTF-8 have tokens here.
+    pub(crate) fn user_dropped(name: &[u8]) -> Option<Self> {
+        str::from_utf8(name).ok().map(|name| Self::UserDropped(name.into()))
+    }
+}
+
 /// The valid tokens and their users. Using a token refreshes its TTL.
 ///
 /// `now` may come from any monotonic clock.

@@ -119,8 +119,8 @@ pub struct Create {
     pub prev_kv: bool,
     /// Whether the RPC layer may split large responses; copied into each response with events.
     pub fragment: bool,
-    /// The user, if authentication is on. The watcher is cancelled when this user may no longer
-    /// read its keys.
+    /// The user's name, which is empty for an anonymous client. The watcher is cancelled at the
+    /// first event that this user may not read. With `None` it is never checked.
     pub user: Option<Arc<str>>,
 }
 
@@ -198,7 +198,7 @@ pub enum Kind {
         /// The `compact_revision` of the message.
         compact_revision: i64,
     },
-    /// `canceled`: the watcher's user may no longer read its keys.
+    /// `canceled`: the watcher's user may not read its next event.
     Denied(api::Error),
     /// The watcher was cancelled because of corrupted records. Its stream must fail, so that the
     /// client resumes at another member.

@@ -44,6 +44,13 @@ const LOCAL_OUTSTANDING_MAX: usize = 8192;
 pub enum Request {
     /// Renew the lease.
     Renew(i64),
+    /// Renew the lease, unless the leader has newer users and roles than those that permitted it.
+    RenewIfCurrent {
+        /// The lease.
+        id: i64,
+        /// The epoch of those users and roles.
+        auth_epoch: u64,
+    },
     /// Return its remaining TTL.
     TimeToLive {
         /// The lease.
@@ -246,7 +253,7 @@ impl Relay {
 
     /// Takes a client's request.
     pub fn add(&mut self, request: ClientRequest) {
-        let is_keep_alive = matches!(request.request, Request::Renew(_));
+        let is_keep_alive = !matches!(request.request, Request::TimeToLive { .. });
         let kind = if is_keep_alive { RequestKind::KeepAlive } else { RequestKind::TimeToLive };
         self.first_deadline = self.first_deadline.min(request.deadline);
         self.queues[kind as usize].add(request);

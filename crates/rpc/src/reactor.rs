@@ -288,6 +288,9 @@ impl EventLoop {
         if self.reactor.now < self.timer.deadline() {
             return;
         }
+        if !self.reactor.link.state.has_leader() {
+            self.serve_rescues();
+        }
         self.reactor.pending.tick(&self.reactor.link, self.reactor.now, &mut self.reactor.observer);
         self.end_failed_calls();
         for call in self.reactor.pending.leader.take_transferred() {

@@ -5,7 +5,7 @@
 //! returns in [`Next`] what its call waits for: another thread (`submit`), or a task or a worker
 //! (`spawn`).
 
-mod access;
+pub(crate) mod access;
 pub(crate) mod auth;
 mod call_state;
 pub(crate) mod cluster;
@@ -41,6 +41,7 @@ use bytes::Bytes;
 
 use crate::call::{CallInfo, Measurement};
 use crate::reactor_state::{PendingRead, ReactorState, ReadOp};
+use crate::task::internal_client::is_step;
 pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 pub(crate) use submit::on_prepared;
 
@@ -62,8 +63,8 @@ pub(crate) fn dispatch(
     if standby::must_catch_up(reactor, call, request)? {
         return submit::read_request(reactor, call, request, ReadOp::Retry);
     }
-    if reactor.users.is_enabled()
-        && let Some(next) = access::authorize(reactor, call, request, false)?
+    if reactor.users.may_apply_to(call.credentials)
+        && let Some(next) = access::authorize(reactor, call, request)?
     {
         return Ok(next);
     }
@@ -135,7 +136,10 @@ pub(crate) fn read_ready(
         ReadOp::Range(range) => kv::serve_range(reactor, &call, request(range)),
         ReadOp::RangeStream(range) => range_stream::serve(reactor, &call, request(range)),
         ReadOp::Txn(request) => txn::serve_read_only(reactor, &call, &request),
-        ReadOp::MemberList => cluster::serve_member_list(reactor),
+        ReadOp::MemberList => {
+            access::check(reactor, &call)?;
+            cluster::serve_member_list(reactor)
+        }
         ReadOp::MemberChange(change, attachment) => {
             cluster::propose_if_safe(reactor, &call, *change, attachment)
         }
@@ -146,13 +150,15 @@ pub(crate) fn read_ready(
         ReadOp::LeaseRenew { id, position } => {
             keep_alive::recheck_permission(reactor, &call, id, position)
         }
-        ReadOp::LeaseKeys(id) => lease::time_to_live_if_permitted(reactor, &call, id),
+        ReadOp::LeaseTimeToLive(response) => lease::respond_if_permitted(reactor, &call, &response),
         ReadOp::Authenticate(attempt) => auth::check_password(reactor, &call, attempt),
-        ReadOp::Retry(range) => {
+        ReadOp::Retry(range) | ReadOp::Rescue(range) => {
             let request = request(range);
-            access::authorize(reactor, &call, request, true)?;
+            access::check(reactor, &call)?;
             match call.rpc {
-                Rpc::AuthRoleGrantPermission => auth::grant::propose(reactor, &call, request),
+                Rpc::AuthRoleGrantPermission if !is_step(call.key) => {
+                    auth::grant::propose(reactor, &call, request)
+                }
                 _ => handle(reactor, &call, request),
             }
         }

@@ -343,7 +343,7 @@ impl Process {
     fn run_watch(&mut self, batch: usize, now: Duration, out: &mut Vec<Output>) {
         let mut responses = Vec::new();
         if self.hub.needs_users() {
-            self.hub.set_users(self.applier.auth(), &mut responses);
+            self.hub.set_users(self.applier.auth());
         }
         for input in self.watch.drain(..batch.min(self.watch.len())) {
             match input {

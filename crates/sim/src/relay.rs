@@ -166,7 +166,7 @@ impl World {
         let Some(process) = &mut host.process else { return };
         for (position, request) in requests.iter().enumerate().skip(first) {
             let query = match *request {
-                Request::Renew(id) => LeaseRequest::Renew(id),
+                Request::Renew(id) | Request::RenewIfCurrent { id, .. } => LeaseRequest::Renew(id),
                 Request::TimeToLive { id, .. } => LeaseRequest::TimeToLive(id),
             };
             host.lease_forwarding.last_token += 1;

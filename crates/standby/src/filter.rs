@@ -164,14 +164,4 @@ impl RequestFilter {
             FilterDecision::Denied(if self.is_learner { Denial::Stale } else { Denial::Starting })
         }
     }
-
-    /// Whether an unauthenticated watcher is cancelled when authentication is turned on. A learner
-    /// cannot tell whether that had happened before the watcher was created.
-    #[must_use]
-    pub fn ends_anonymous_watchers(&self) -> bool {
-        if known_bug!("standby-uses-stale-auth") {
-            return false;
-        }
-        self.lag.is_some() && self.is_learner
-    }
 }

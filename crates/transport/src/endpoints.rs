@@ -296,6 +296,7 @@ fn lease_error_response(rejection: LeaseRefusal, not_primary_status: StatusCode)
         LeaseRefusal::NotFound => StatusCode::NOT_FOUND,
         LeaseRefusal::NotPrimary => not_primary_status,
         LeaseRefusal::Timeout => StatusCode::REQUEST_TIMEOUT,
+        LeaseRefusal::OutdatedUsers => StatusCode::PRECONDITION_FAILED,
     };
     error(status, &rejection.to_string())
 }
@@ -310,7 +311,7 @@ pub(crate) async fn lease_renew(
         Err(response) => return *response,
     };
     let id = request.id;
-    match query_owner(shared, |reply| Request::LeaseRenew { id, reply }).await {
+    match query_owner(shared, |reply| Request::LeaseRenew { id, auth_epoch: None, reply }).await {
         Ok(Ok(ttl)) => {
             let keep_alive = LeaseKeepAliveResponse { header: None, id, ttl };
             content(PROTOBUF, Bytes::from(keep_alive.encode_to_vec()))
@@ -326,10 +327,10 @@ pub(crate) async fn lease_renew_many(
     body: &mut Incoming,
 ) -> HttpResponse {
     match lease_request(shared, method, body).await {
-        Ok(LeaseIds { ids }) if ids.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
+        Ok(LeaseIds { ids, .. }) if ids.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
-        Ok(LeaseIds { ids }) => keep_alive_batch::serve(&*shared.owner, ids).await,
+        Ok(leases) => keep_alive_batch::serve(&*shared.owner, leases).await,
         Err(response) => *response,
     }
 }

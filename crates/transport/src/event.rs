@@ -231,6 +231,9 @@ pub enum Request {
     LeaseRenew {
         /// The lease's ID.
         id: i64,
+        /// The epoch of the users and roles by which the sender has permitted this, unless it knows
+        /// that they are current.
+        auth_epoch: Option<u64>,
         /// Its new TTL, in seconds.
         reply: oneshot::Sender<Result<i64, LeaseRefusal>>,
     },
@@ -301,4 +304,7 @@ pub enum LeaseRefusal {
     /// Entries that were committed when the request came were not applied in time.
     #[error("waiting for node to catch up its applied index has timed out")]
     Timeout,
+    /// Users or roles are newer than those by which the sender has permitted a keep-alive.
+    #[error("revision of auth store is old")]
+    OutdatedUsers,
 }

@@ -43,12 +43,18 @@ const RECORD_BYTES: usize = 10;
 const NOT_FOUND: i64 = -1;
 /// In place of a TTL: the member can't renew the lease now.
 const REJECTED: i64 = -2;
+/// In place of a TTL: [`LeaseRefusal::OutdatedUsers`].
+const OUTDATED_USERS: i64 = -3;
 
 /// The body of a request.
 #[derive(prost::Message)]
 pub(crate) struct LeaseIds {
     #[prost(int64, repeated, packed = "false", tag = "1")]
     pub(crate) ids: Vec<i64>,
+    /// The `auth_epoch` of each [`Request::LeaseRenew`], or 0 for none. The list may end early.
+    /// etcd ignores this field.
+    #[prost(uint64, repeated, tag = "100")]
+    auth_epochs: Vec<u64>,
 }
 
 /// The leader's definitive response to a keep-alive.
@@ -57,8 +63,10 @@ pub(crate) struct LeaseIds {
 pub struct Renewed {
     /// The position of the lease in the request.
     pub position: usize,
-    /// The new TTL in seconds; `None` if the lease does not exist.
+    /// The new TTL in seconds; `None` if the lease was not renewed.
     pub ttl: Option<i64>,
+    /// Whether that is because of [`LeaseRefusal::OutdatedUsers`], and not for a missing lease.
+    pub has_outdated_users: bool,
 }
 
 /// How many leases a member renews with one request.
@@ -73,7 +81,8 @@ pub enum LeasesPerRequest {
 impl Connections {
     /// Sends the leader at `url` keep-alives for up to [`KEEP_ALIVES_PER_REQUEST_MAX`] leases.
     /// `on_responses` gets the responses as they arrive. A lease that has none in the end may or
-    /// may not be renewed.
+    /// may not be renewed. `auth_epochs` has the `auth_epoch` of each [`Request::LeaseRenew`], or 0
+    /// for none, and may end early.
     ///
     /// # Errors
     /// If the member is unreachable, rejects the request as a whole, or has not finished within
@@ -82,10 +91,11 @@ impl Connections {
         &self,
         url: PeerUrl,
         ids: &[i64],
+        auth_epochs: Vec<u64>,
         timeout: Duration,
         mut on_responses: impl FnMut(Vec<Renewed>),
     ) -> io::Result<LeasesPerRequest> {
-        let content = LeaseIds { ids: ids.to_vec() }.encode_to_vec();
+        let content = LeaseIds { ids: ids.to_vec(), auth_epochs }.encode_to_vec();
         let call = Call {
             method: Method::POST,
             headers: vec![(BATCH_HEADER, BATCH_HEADER_VALUE)],
@@ -112,13 +122,13 @@ impl Connections {
 fn parse_unbatched_response(http_response: &Answer, ids: &[i64]) -> io::Result<Renewed> {
     let position = ids.len().saturating_sub(1);
     match http_response.status {
-        404 => Ok(Renewed { position, ttl: None }),
+        404 => Ok(Renewed { position, ttl: None, has_outdated_users: false }),
         200 => {
             let response = LeaseKeepAliveResponse::decode(&*http_response.body)?;
             if ids.last() != Some(&response.id) {
                 return Err(io::Error::other("the answer is about another lease"));
             }
-            Ok(Renewed { position, ttl: Some(response.ttl) })
+            Ok(Renewed { position, ttl: Some(response.ttl), has_outdated_users: false })
         }
         status => Err(io::Error::other(format!("status {status}"))),
     }
@@ -142,11 +152,13 @@ async fn read_records(
             if position >= count {
                 return Err(io::Error::other("the answer is about another lease"));
             }
-            match buffer.get_i64() {
-                NOT_FOUND => responses.push(Renewed { position, ttl: None }),
-                ttl @ 0.. => responses.push(Renewed { position, ttl: Some(ttl) }),
-                _ => {}
-            }
+            let (ttl, has_outdated_users) = match buffer.get_i64() {
+                NOT_FOUND => (None, false),
+                OUTDATED_USERS => (None, true),
+                ttl @ 0.. => (Some(ttl), false),
+                _ => continue,
+            };
+            responses.push(Renewed { position, ttl, has_outdated_users });
         }
         if !responses.is_empty() {
             on_responses(responses);
@@ -181,6 +193,7 @@ impl KeepAliveBody {
             records.put_i64(match result {
                 Some(Ok(ttl)) => ttl,
                 Some(Err(LeaseRefusal::NotFound)) => NOT_FOUND,
+                Some(Err(LeaseRefusal::OutdatedUsers)) => OUTDATED_USERS,
                 _ => REJECTED,
             });
             false
@@ -190,10 +203,12 @@ impl KeepAliveBody {
 }
 
 /// Passes the keep-alives to the owner, and returns the response as soon as it has a record.
-pub(crate) async fn serve(owner: &dyn Owner, ids: Vec<i64>) -> HttpResponse {
-    let start = |(id, position)| {
+pub(crate) async fn serve(owner: &dyn Owner, leases: LeaseIds) -> HttpResponse {
+    let LeaseIds { ids, auth_epochs } = leases;
+    let start = |(id, position): (i64, u16)| {
+        let auth_epoch = auth_epochs.get(usize::from(position)).copied().filter(|epoch| *epoch > 0);
         let (reply, receiver) = oneshot::channel();
-        owner.request(Request::LeaseRenew { id, reply });
+        owner.request(Request::LeaseRenew { id, auth_epoch, reply });
         (position, receiver)
     };
     let mut pending = KeepAliveBody(ids.into_iter().zip(0..=u16::MAX).map(start).collect());

@@ -5,7 +5,7 @@ use std::path::Path;
 use api::authpb::{Permission, Role, User};
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
-use auth::{Access, Answer, ROOT, Reader, Store};
+use auth::{Access, Answer, Identity, ROOT, Reader, Store, TokenChange};
 use backend::{Backend, Bucket};
 use bytes::Bytes;
 use platform::MemDisk;
@@ -366,4 +366,38 @@ fn the_sizes_of_roles_and_users_are_those_of_their_records() {
         assert_eq!(reader.role_bytes(name), stored_bytes(Bucket::AuthRoles, name), "{name}");
         assert_eq!(reader.user_bytes(name), stored_bytes(Bucket::AuthUsers, name), "{name}");
     }
+}
+
+#[test]
+fn a_snapshot_revokes_the_tokens_of_deleted_users_and_old_passwords() {
+    let [mut lagging, mut leader] = [Member::new(), Member::new()];
+    for member in [&mut lagging, &mut leader] {
+        for name in ["ann", "bob", "eve"].map(str::to_owned) {
+            let user = pb::AuthUserAddRequest { name, ..Default::default() };
+            member.apply(OpRef::AuthUserAdd(&user.encode_to_vec())).expect("a new user");
+        }
+    }
+    let revision = lagging.store.reader().revision();
+    let change = pb::AuthUserChangePasswordRequest {
+        name: "ann".to_owned(),
+        hashed_password: "bmV3".to_owned(),
+        ..Default::default()
+    };
+    leader.apply(OpRef::AuthUserChangePassword(&change.encode_to_vec())).expect("a user");
+    let delete = pb::AuthUserDeleteRequest { name: "eve".to_owned() };
+    leader.apply(OpRef::AuthUserDelete(&delete.encode_to_vec())).expect("a user");
+
+    let mut tokens = Vec::new();
+    lagging.store.replace(&mut leader.backend, &mut tokens).expect("a sound database");
+    let dropped = |name: &str| TokenChange::UserDropped(name.into());
+    assert_eq!(tokens, [dropped("ann"), dropped("eve"), TokenChange::Enabled]);
+    for member in [&lagging, &leader] {
+        let is_revoked = |name| member.store.reader().is_revoked(&Identity::new(name, revision));
+        assert_eq!(["ann", "bob", "eve"].map(is_revoked), [true, false, true]);
+    }
+
+    leader.apply(OpRef::AuthDisable(&[])).expect("disabled");
+    tokens.clear();
+    lagging.store.replace(&mut leader.backend, &mut tokens).expect("a sound database");
+    assert_eq!(tokens, [TokenChange::AllDropped]);
 }

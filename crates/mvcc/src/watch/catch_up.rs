@@ -137,7 +137,9 @@ impl Hub {
         };
         let served_watchers = self.deliver(&events, watcher_events, end, out);
         selected_watchers.retain(|(min_revision, _)| *min_revision < end);
-        selected_watchers.retain(|(_, watcher)| self.watchers[*watcher].state == SyncState::Queued);
+        selected_watchers.retain(|(_, key)| {
+            self.watchers.get(*key).is_some_and(|watcher| watcher.state == SyncState::Queued)
+        });
         for entry in &selected_watchers {
             let (_, watcher) = *entry;
             self.detach(watcher);
@@ -173,8 +175,8 @@ impl Hub {
     }
 
     /// Sends the events of a pass that has read all revisions below `end`, and stalls the watchers
-    /// whose streams are full. Returns the others with their `min_revision`, in ascending order.
-    /// The caller must advance them to `end`.
+    /// whose streams are full. Those with a forbidden event are removed. Returns the others with
+    /// their `min_revision`, in ascending order. The caller must advance them to `end`.
     pub(super) fn deliver(
         &mut self,
         events: &[Event],
@@ -198,8 +200,9 @@ impl Hub {
             });
             // DIFF(etcd): etcd reports its current revision even if more events follow. Clients
             // that resume after the header's revision would lose those.
-            self.respond_events(watcher, end - 1, Arc::clone(slice), out);
-            served_watchers.push((self.watchers[watcher].min_revision, watcher));
+            if self.respond_events(watcher, end - 1, Arc::clone(slice), out) {
+                served_watchers.push((self.watchers[watcher].min_revision, watcher));
+            }
         }
         served_watchers
     }

@@ -102,12 +102,32 @@ impl Hub {
                         .collect(),
                 )
             };
-            self.respond_events(key, batch.revision, events, out);
+            if !self.respond_events(key, batch.revision, events, out) {
+                return;
+            }
         }
         self.watchers[key].min_revision = batch.revision + 1;
     }
 
+    /// Sends a watcher its events up to `revision`. Returns false if the watcher was removed,
+    /// because its user may not read one of them.
+    #[inline]
     pub(super) fn respond_events(
+        &mut self,
+        key: WatcherKey,
+        revision: i64,
+        events: Arc<Vec<Event>>,
+        out: &mut Vec<Response>,
+    ) -> bool {
+        if self.watchers[key].is_restricted {
+            return self.respond_permitted_events(key, revision, events, out);
+        }
+        self.send_events(key, revision, events, out);
+        true
+    }
+
+    #[inline]
+    pub(super) fn send_events(
         &mut self,
         key: WatcherKey,
         revision: i64,

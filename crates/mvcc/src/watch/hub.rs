@@ -152,7 +152,7 @@ impl Hub {
                 self.respond(stream, watch_id, current_rev, Kind::Created, out);
                 let watcher = self.add_watcher(stream, watch_id, keys, current_rev, create);
                 // The permission may have changed since the RPC layer checked it.
-                self.cancel_unless_permitted(watcher, out);
+                self.watchers[watcher].check_permission(&self.users);
             }
             Err(rejection) => {
                 self.respond(stream, NO_WATCHER, current_rev, Kind::Refused(rejection), out)
@@ -220,6 +220,7 @@ impl Hub {
             watch_id,
             keys,
             user: create.user,
+            is_restricted: false,
             start_revision: create.start_revision,
             min_revision,
             no_put: create.no_put,

@@ -1,13 +1,18 @@
-//! Cancels the watchers whose users may no longer read their keys.
+//! Cancels a watcher at the first event that its user may not read. A permission that is revoked
+//! and granted again between two events therefore ends no watcher.
 //!
 //! DIFF(etcd): etcd checks the permission only when a watcher is created.
+
+use std::sync::Arc;
 
 use auth::Access;
 
 use super::group::Keys;
 use super::interval::End;
-use super::watcher::{SyncState, WatcherKey};
+use super::watcher::{Watcher, WatcherKey};
 use super::{Hub, Kind, Response};
+use crate::Event;
+use crate::record::decode;
 
 impl Hub {
     /// Whether users or roles have changed since [`Hub::set_users`]. Until it is called again, no
@@ -17,34 +22,66 @@ impl Hub {
         !self.users.is_latest()
     }
 
-    /// Updates the users and roles, and cancels the watchers that they do not permit. Call it
-    /// before [`Hub::notify`] gets the events that follow a change.
-    pub fn set_users(&mut self, users: &auth::Reader, out: &mut Vec<Response>) {
-        let state = |users: &auth::Reader| (users.is_enabled(), users.revision());
-        let has_changed = state(users) != state(&self.users);
-        self.users = users.clone();
-        if has_changed && users.is_enabled() {
-            let watchers: Vec<WatcherKey> = self.watchers.iter().map(|(key, _)| key).collect();
-            for watcher in watchers {
-                self.cancel_unless_permitted(watcher, out);
+    /// Updates the users and roles. Call it before [`Hub::notify`] gets the events that follow a
+    /// change.
+    pub fn set_users(&mut self, users: &auth::Reader) {
+        let earlier = std::mem::replace(&mut self.users, users.clone());
+        if users.epoch() == earlier.epoch() {
+            return;
+        }
+        for (_, watcher) in &mut self.watchers {
+            // A new user of the same name does not inherit the watcher.
+            if watcher.user.as_ref().is_some_and(|user| users.was_deleted_since(&earlier, user)) {
+                watcher.user = Some(Arc::default());
             }
+            watcher.check_permission(users);
         }
     }
 
-    pub(super) fn cancel_unless_permitted(&mut self, key: WatcherKey, out: &mut Vec<Response>) {
-        let watcher = &self.watchers[key];
-        let Some(user) = &watcher.user else { return };
-        if watcher.state == SyncState::Compacted {
-            return;
+    /// As [`Hub::respond_events`], for a restricted watcher. If an event is forbidden, the watcher
+    /// gets only the revisions before it, and is cancelled.
+    #[cold]
+    pub(super) fn respond_permitted_events(
+        &mut self,
+        key: WatcherKey,
+        revision: i64,
+        events: Arc<Vec<Event>>,
+        out: &mut Vec<Response>,
+    ) -> bool {
+        let user = self.watchers[key].user.as_deref().unwrap_or_default();
+        let checks = self.users.checks(user, self.users.revision());
+        let denial = |event: &Event| {
+            let error = checks.keys(Access::Read, event.key(), &[]).err()?;
+            Some((error, revision_of(event)))
+        };
+        let Some((error, forbidden_revision)) = events.iter().find_map(denial) else {
+            self.send_events(key, revision, events, out);
+            return true;
+        };
+        let count = events.partition_point(|event| revision_of(event) < forbidden_revision);
+        if count > 0 {
+            self.send_events(key, forbidden_revision - 1, Arc::new(events[..count].to_vec()), out);
         }
-        let (first, range_end): (&[u8], &[u8]) = match &watcher.keys {
+        self.cancel_watcher(key, Kind::Denied(error), out);
+        false
+    }
+}
+
+impl Watcher {
+    /// Records whether the user lacks the permission for some of the watched keys.
+    pub(super) fn check_permission(&mut self, users: &auth::Reader) {
+        let Some(user) = &self.user else { return };
+        let (first, range_end): (&[u8], &[u8]) = match &self.keys {
             Keys::Single(key) => (key, b""),
             Keys::Range(first, End::Unbounded) => (first, b"\0"),
             Keys::Range(first, End::Before(end)) => (first, end),
         };
         // The age of the user's token does not matter: a watch outlives its token.
-        let checks = self.users.checks(user, self.users.revision());
-        let Err(error) = checks.keys(Access::Read, first, range_end) else { return };
-        self.cancel_watcher(key, Kind::Denied(error), out);
+        let checks = users.checks(user, users.revision());
+        self.is_restricted = checks.keys(Access::Read, first, range_end).is_err();
     }
+}
+
+fn revision_of(event: &Event) -> i64 {
+    decode(&event.kv).map_or(0, |kv| kv.mod_revision)
 }

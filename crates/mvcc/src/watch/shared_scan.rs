@@ -209,7 +209,7 @@ impl Hub {
         self.tiers.tiers[tier].advance(end, records - events.len(), now);
         self.deliver(&events, watcher_events, end, out);
         for watcher in overflow_watchers {
-            if self.watchers[watcher].state != SyncState::Stalled {
+            if self.watchers.get(watcher).is_some_and(|found| found.state != SyncState::Stalled) {
                 self.detach(watcher);
                 self.enqueue(watcher);
             }

@@ -19,6 +19,8 @@ pub(super) struct Watcher {
     pub(super) watch_id: i64,
     pub(super) keys: Keys,
     pub(super) user: Option<Arc<str>>,
+    /// Whether the user may not read all of `keys`, so that each event must be checked.
+    pub(super) is_restricted: bool,
     pub(super) start_revision: i64,
     /// The first revision that was not sent to it. In a scan, the scan's position counts if that
     /// is higher.

@@ -31,7 +31,7 @@ impl Fixture {
         let mut member = Member::open(MemDisk::new());
         let users = auth::Store::restore(&mut member.backend).expect("no users");
         let mut hub = Hub::new(options, member.store.reader());
-        hub.set_users(users.reader(), &mut Vec::new());
+        hub.set_users(users.reader());
         Self { member, users, hub, out: Vec::new() }
     }
 
@@ -79,7 +79,7 @@ impl Fixture {
     }
 
     fn update_hub_users(&mut self) {
-        self.hub.set_users(self.users.reader(), &mut self.out);
+        self.hub.set_users(self.users.reader());
     }
 
     /// Adds a user with a role of the same name, which may read the keys from `a` up to `c`.
@@ -91,9 +91,14 @@ impl Fixture {
         self.change_users(OpRef::AuthRoleAdd(&role.encode_to_vec()));
         let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
         self.change_users(OpRef::AuthUserGrantRole(&grant.encode_to_vec()));
+        self.grant(name, "c");
+    }
+
+    /// Lets a role read the keys from `a` up to `range_end`.
+    fn grant(&mut self, role: &str, range_end: &'static str) {
         let perm_type = permission::Type::Read.into();
-        let perm = Some(Permission { perm_type, key: "a".into(), range_end: "c".into() });
-        let grant = pb::AuthRoleGrantPermissionRequest { name: name.into(), perm };
+        let perm = Some(Permission { perm_type, key: "a".into(), range_end: range_end.into() });
+        let grant = pb::AuthRoleGrantPermissionRequest { name: role.into(), perm };
         self.change_users(OpRef::AuthRoleGrantPermission(&grant.encode_to_vec()));
     }
 
@@ -274,7 +279,7 @@ fn a_watcher_is_cancelled_however_its_user_loses_the_permission() {
         let mut fixture = Fixture::with_users();
         fixture.watch(user_watch(1, "ann"));
         fixture.watch(user_watch(2, "bob"));
-        fixture.watch(prefix_watch(3, "a"));
+        fixture.watch(user_watch(3, "root"));
         fixture.put("a", &[1]);
         fixture.change_users(change);
         fixture.update_hub_users();
@@ -288,6 +293,76 @@ fn a_watcher_is_cancelled_however_its_user_loses_the_permission() {
         assert_eq!(denied, [true, false, false, true]);
         assert_eq!(fixture.hub.stats().watchers, 2);
     }
+}
+
+#[test]
+fn a_watcher_ends_at_its_first_forbidden_event_and_not_before() {
+    for is_behind in [false, true] {
+        let mut fixture = Fixture::with_users();
+        let watch = |fixture: &mut Fixture| {
+            fixture.watch(Create {
+                start_revision: 2,
+                range_end: "c".into(),
+                ..user_watch(1, "ann")
+            });
+        };
+        if !is_behind {
+            watch(&mut fixture);
+        }
+        let revocation = pb::AuthRoleRevokePermissionRequest {
+            role: "ann".into(),
+            key: "a".into(),
+            range_end: "c".into(),
+        };
+        fixture.change_users(OpRef::AuthRoleRevokePermission(&revocation.encode_to_vec()));
+        fixture.update_hub_users();
+        fixture.put("z", &[1]);
+        fixture.grant("ann", "b1");
+        fixture.update_hub_users();
+        fixture.put("a", &[1]);
+        // Only the first key of this revision is permitted.
+        fixture.put("b", &[1, 1]);
+        fixture.put("a", &[1]);
+        if is_behind {
+            watch(&mut fixture);
+        }
+        let responses = fixture.read_all();
+        assert_eq!(revisions_of(&responses, 1), [3]);
+        assert_eq!(responses[1].revision, 3);
+        assert!(is_denied(&responses, 1));
+        assert_eq!(fixture.hub.stats().watchers, 0);
+    }
+}
+
+#[test]
+fn a_watcher_from_before_authentication_needs_a_user() {
+    let mut fixture = Fixture::new(0);
+    fixture.watch(user_watch(1, ""));
+    fixture.watch(user_watch(2, "root"));
+    fixture.add_user("root");
+    fixture.update_hub_users();
+    fixture.put("a", &[1]);
+    fixture.change_users(OpRef::AuthEnable(&[]));
+    fixture.update_hub_users();
+    fixture.put("a", &[1]);
+    let responses = fixture.read_all();
+    assert_eq!([1, 2].map(|stream| revisions_of(&responses, stream)), [vec![2], vec![2, 3]]);
+    assert!(is_denied(&responses, 1));
+}
+
+#[test]
+fn a_new_user_does_not_inherit_the_watchers_of_its_name() {
+    let mut fixture = Fixture::with_users();
+    fixture.watch(user_watch(1, "ann"));
+    let name = pb::AuthUserDeleteRequest { name: "ann".into() }.encode_to_vec();
+    fixture.change_users(OpRef::AuthUserDelete(&name));
+    fixture.change_users(OpRef::AuthRoleDelete(&name));
+    fixture.add_user("ann");
+    fixture.update_hub_users();
+    fixture.watch(user_watch(2, "ann"));
+    fixture.put("a", &[1]);
+    let responses = fixture.read_all();
+    assert_eq!([1, 2].map(|stream| revisions_of(&responses, stream)), [vec![], vec![2]]);
 }
 
 #[test]

@@ -43,7 +43,9 @@ impl Follower {
     fn begin(&mut self) -> Option<(u64, Vec<u64>)> {
         let attempt = self.relay.begin(self.extra_max, self.now)?;
         let lease = |request| match request {
-            Request::Renew(id) | Request::TimeToLive { id, .. } => id as u64,
+            Request::Renew(id)
+            | Request::RenewIfCurrent { id, .. }
+            | Request::TimeToLive { id, .. } => id as u64,
         };
         Some((attempt.id, attempt.requests.into_iter().map(lease).collect()))
     }

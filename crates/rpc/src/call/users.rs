@@ -43,6 +43,9 @@ pub(crate) enum UnknownUser {
     NotYetKnown,
     /// The token is not valid.
     InvalidToken,
+    /// The token was signed before its user was deleted or got a new password.
+    // DIFF(etcd): etcd accepts such a token for all methods that name no keys.
+    RevokedToken,
 }
 
 /// Credentials that calls use, and the user whom they identify.
@@ -71,6 +74,8 @@ struct CachedIdentity {
 pub(crate) struct Users {
     state: Arc<State>,
     reader: auth::Reader,
+    /// Caches [`auth::Reader::may_be_enabled`].
+    may_be_enabled: bool,
     auth_version: u64,
     now: Instant,
     entries: Vec<Entry>,
@@ -80,8 +85,10 @@ pub(crate) struct Users {
 impl Users {
     pub(crate) fn new(state: &Arc<State>, now: Instant) -> Self {
         let version = state.auth_version.load(Ordering::Acquire);
+        let reader = state.auth.read().clone();
         Self {
-            reader: state.auth.read().clone(),
+            may_be_enabled: reader.may_be_enabled(),
+            reader,
             state: Arc::clone(state),
             auth_version: version,
             now,
@@ -97,6 +104,7 @@ impl Users {
         if version != self.auth_version {
             self.auth_version = version;
             self.reader = self.state.auth.read().clone();
+            self.may_be_enabled = self.reader.may_be_enabled();
         }
     }
 
@@ -110,9 +118,39 @@ impl Users {
         self.reader.revision()
     }
 
-    /// Whether authentication is on, and users or roles have changed since they had this revision.
-    pub(crate) fn has_changed_since(&self, revision: u64) -> bool {
-        self.is_enabled() && revision != self.revision()
+    /// See [`auth::Reader::may_be_enabled`].
+    pub(crate) fn may_be_enabled(&self) -> bool {
+        self.may_be_enabled
+    }
+
+    /// See [`auth::Reader::epoch`].
+    pub(crate) fn epoch(&self) -> u64 {
+        self.reader.epoch()
+    }
+
+    /// Whether a call may be subject to authentication, on this member or on one that is ahead.
+    #[inline]
+    pub(crate) fn may_apply_to(&self, id: CredentialsId) -> bool {
+        self.may_be_enabled || self.has_token(id)
+    }
+
+    #[inline]
+    fn has_token(&self, id: CredentialsId) -> bool {
+        let is_token = |entry: &Entry| !matches!(*entry.credentials, Credentials::CommonName(_));
+        id != CredentialsId::NONE && self.entries.get(id.index as usize).is_some_and(is_token)
+    }
+
+    /// Whether a call's token may come from a login that this member has not applied yet.
+    pub(crate) fn is_behind_token(&mut self, id: CredentialsId) -> bool {
+        if !self.has_token(id) {
+            return false;
+        }
+        // Tokens are issued while authentication is on, and enabling it keeps the revision.
+        let first_unknown_revision = self.revision().saturating_add(u64::from(self.is_enabled()));
+        match self.resolve(id) {
+            Ok(user) => user.revision >= first_unknown_revision,
+            Err(error) => error == UnknownUser::NotYetKnown,
+        }
     }
 
     /// The hash of a user's password; see [`auth::Reader::password_hash`].
@@ -192,12 +230,18 @@ impl Users {
 
     /// The user on whose behalf a call is made. It is empty if there are no credentials, or while
     /// authentication is off.
+    #[inline]
     pub(crate) fn identify(&mut self, id: CredentialsId) -> Result<&Identity, UnknownUser> {
         static ANONYMOUS: std::sync::LazyLock<Identity> =
             std::sync::LazyLock::new(Identity::default);
         if id == CredentialsId::NONE || !self.reader.is_enabled() {
             return Ok(&ANONYMOUS);
         }
+        self.resolve(id)
+    }
+
+    /// The user whom credentials identify, whether or not authentication is on.
+    fn resolve(&mut self, id: CredentialsId) -> Result<&Identity, UnknownUser> {
         let now = self.now;
         let version = self.auth_version;
         let Self { state, reader, entries, .. } = self;
@@ -217,7 +261,18 @@ impl Users {
     }
 
     fn user(&mut self, id: CredentialsId) -> Result<&Identity, Error> {
-        self.identify(id).map_err(|_| Error::InvalidAuthToken)
+        self.identify(id).map_err(|error| match error {
+            UnknownUser::NotYetKnown | UnknownUser::InvalidToken => Error::InvalidAuthToken,
+            UnknownUser::RevokedToken => Error::AuthOldRevision,
+        })
+    }
+
+    /// The name of the user to whom a new watcher belongs; empty if there is none. A certificate
+    /// names its user also while authentication is off.
+    pub(crate) fn watcher_name(&mut self, id: CredentialsId) -> Arc<str> {
+        let is_certificate = id != CredentialsId::NONE && !self.has_token(id);
+        let user = if is_certificate { self.resolve(id) } else { self.identify(id) };
+        user.map(|user| Arc::clone(&user.name)).unwrap_or_default()
     }
 
     /// The user to name in the log entry of a proposal.
@@ -232,6 +287,33 @@ impl Users {
             return Err(Error::UserEmpty);
         }
         Ok(())
+    }
+
+    /// As [`Users::check_identified`], and the user must exist. A certificate can name any user.
+    pub(crate) fn check_existing(&mut self, id: CredentialsId) -> Result<(), Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        self.check_identified(id)?;
+        self.check_with(id, |reader, user| {
+            if reader.has_user(&user.name) { Ok(()) } else { Err(Error::PermissionDenied) }
+        })
+    }
+
+    /// Rejects a call whose user may not read each of these keys of a lease. Root is never denied,
+    /// not even with an old revision, as in etcd.
+    pub(crate) fn check_lease_keys(
+        &mut self,
+        id: CredentialsId,
+        keys: &[bytes::Bytes],
+    ) -> Result<(), Error> {
+        if self.check_admin(id).is_ok() {
+            return Ok(());
+        }
+        self.check_with(id, |reader, user| {
+            let checks = reader.checks(&user.name, user.revision);
+            keys.iter().try_for_each(|key| checks.keys(auth::Access::Read, key, &[]))
+        })
     }
 
     /// Rejects a call unless its user has the role root.
@@ -329,7 +411,7 @@ fn look_up(
         Credentials::CommonName(name) => {
             (Ok(Identity::new(Arc::clone(name), reader.revision())), CACHE_TTL)
         }
-        Credentials::Token(token) => look_up_token(token, state, reader.revision()),
+        Credentials::Token(token) => look_up_token(token, state, reader),
         Credentials::Delegated { token, user } => {
             look_up_for_internal_call(token, user, state, reader)
         }
@@ -350,7 +432,7 @@ fn look_up_for_internal_call(
         state.login.renew(token);
         return (Ok(Identity::new(Arc::clone(&user.name), revision)), CACHE_TTL);
     }
-    let (identity, ttl) = look_up_token(token, state, revision);
+    let (identity, ttl) = look_up_token(token, state, reader);
     // A signed token of another revision may have been issued for another password.
     if let Ok(user) = &identity
         && user.revision == revision
@@ -361,19 +443,26 @@ fn look_up_for_internal_call(
     (identity, ttl)
 }
 
-/// As [`look_up`], for a token. `revision` is the auth revision.
+/// As [`look_up`], for a token.
 fn look_up_token(
     token: &[u8],
     state: &State,
-    revision: u64,
+    reader: &auth::Reader,
 ) -> (Result<Identity, UnknownUser>, Duration) {
     match state.login.read(token, state.applied.load(Ordering::Acquire)) {
-        TokenOwner::User(name) => (Ok(Identity::new(name, revision)), CACHE_TTL),
+        TokenOwner::User(name) => (Ok(Identity::new(name, reader.revision())), CACHE_TTL),
+        TokenOwner::Signed { identity, .. } if reader.is_revoked(&identity) => {
+            (Err(UnknownUser::RevokedToken), SIGNED_CACHE_TTL_MAX)
+        }
         TokenOwner::Signed { identity, remaining } => {
             (Ok(identity), remaining.unwrap_or(Duration::MAX).min(SIGNED_CACHE_TTL_MAX))
         }
         // This is not cached, because the next applied entry may change it.
         TokenOwner::NotYetKnown => (Err(UnknownUser::NotYetKnown), Duration::ZERO),
+        // Clients keep sending their tokens after authentication is disabled.
+        TokenOwner::Invalid if !reader.is_enabled() => {
+            (Err(UnknownUser::InvalidToken), SIGNED_CACHE_TTL_MAX)
+        }
         TokenOwner::Invalid => {
             let fingerprint = auth::Token::fingerprint(&String::from_utf8_lossy(token));
             tracing::warn!("token-fingerprint" = fingerprint, "invalid auth token");

@@ -39,6 +39,7 @@ use route::{Route, Target};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::http::gateway::{self, Body, Gateway};
+use crate::service::access::confirms_rescues;
 use crate::task::{TaskMessage, Tasks};
 use crate::transport::{Remote, Transport};
 use crate::{Activity, Limits, Link, Metrics, Port, State, WatchInput};
@@ -302,12 +303,25 @@ impl Shared {
             return Err(crate::member::outvoted::OUTVOTED.to_owned());
         }
         match self.state.gate().judge(requirement) {
+            FilterDecision::Now if requirement == Requirement::LocalData => {
+                self.catch_up_with_users().await.map_err(|error| error.to_string())
+            }
             FilterDecision::Now => Ok(()),
             FilterDecision::AfterRead => {
                 self.linearizable_read().await.map_err(|error| error.to_string())
             }
             FilterDecision::Denied(denial) => Err(denial.to_string()),
         }
+    }
+
+    /// Keeps a revoked user from acting through a member that lags, unless that has no quorum.
+    async fn catch_up_with_users(&self) -> Result<(), api::Error> {
+        let may_be_enabled = self.state.auth.read().may_be_enabled();
+        if !may_be_enabled || !confirms_rescues(&self.state) {
+            return Ok(());
+        }
+        let result = self.linearizable_read().await;
+        if confirms_rescues(&self.state) { result } else { Ok(()) }
     }
 
     /// Waits until a linearizable read can be served.

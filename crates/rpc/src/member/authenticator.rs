@@ -104,7 +104,8 @@ impl Login {
                     return TokenOwner::User(user);
                 }
                 let index = token.split_once('.').and_then(|(_, index)| index.parse::<u64>().ok());
-                if index.is_some_and(|index| index > applied_index) {
+                // The token names the entry before the one that has issued it.
+                if index.is_some_and(|index| index >= applied_index) {
                     TokenOwner::NotYetKnown
                 } else {
                     TokenOwner::Invalid

@@ -92,6 +92,13 @@ pub struct ForwardedRequest {
 pub enum LeaderRequest {
     /// Renew a lease.
     LeaseRenew(i64),
+    /// Renew a lease, or respond with [`LeaderAnswer::OutdatedUsers`].
+    LeaseRenewIfCurrent {
+        /// The lease.
+        id: i64,
+        /// The [epoch](auth::Reader::epoch) of the users and roles that have permitted this.
+        auth_epoch: u64,
+    },
     /// Return the remaining TTL of a lease.
     LeaseTimeToLive {
         /// The lease.
@@ -108,6 +115,8 @@ pub enum LeaderRequest {
 pub enum LeaderAnswer {
     /// The new TTL in seconds; `None` if the lease does not exist.
     Renewed(Option<i64>),
+    /// The lease was not renewed, because the leader has newer users and roles.
+    OutdatedUsers,
     /// The lease's TTL; `None` if the lease does not exist.
     LeaseTtl(Option<apply::LeaseTtl>),
     /// The leases of a [`replica::LeaseRequest::Sort`], the next to expire first.

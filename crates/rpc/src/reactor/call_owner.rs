@@ -159,7 +159,7 @@ pub(crate) trait CallOwner {
     ) {
         if let Some((info, CallState::Stream(CallStream::LeaseKeepAlive(stream)))) = self.call(id) {
             match result {
-                Some((position, result)) => stream.on_result(position, result),
+                Some((position, result)) => stream.on_result(reactor, info, position, result),
                 None => stream.resume(),
             }
             if let Err(status) = stream.start_queued(reactor, info) {

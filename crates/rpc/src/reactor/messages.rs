@@ -244,6 +244,14 @@ impl EventLoop {
         self.reactor.pending.reads.recycle(batch);
     }
 
+    /// Serves the calls that need their read index only while the member has a leader.
+    #[cold]
+    pub(super) fn serve_rescues(&mut self) {
+        for (read, request) in self.reactor.pending.reads.take_rescues() {
+            self.continue_call(read.call.key, CallEvent::ReadReady(read, &request));
+        }
+    }
+
     /// Tells the observer that the wait for the read index is over, since a read may then wait for
     /// other things.
     #[cold]
@@ -255,23 +263,9 @@ impl EventLoop {
         }
     }
 
-    /// The RPC that waits for this response. If users or roles have changed since the user's
-    /// permissions were checked, the RPC ends.
-    fn take_pending_command(&mut self, token: u64) -> Option<PendingCommand> {
-        let waiter = self.reactor.pending.commands.take(token)?;
-        if waiter
-            .checked_auth_revision
-            .is_some_and(|revision| self.reactor.users.has_changed_since(revision))
-        {
-            self.complete(waiter.call.key, Err(Error::AuthOldRevision.into()), None);
-            return None;
-        }
-        Some(waiter)
-    }
-
     /// Passes the apply thread's response to a command on to the handler.
     fn on_apply_response(&mut self, token: u64, response: apply::Answer) {
-        let Some(waiter) = self.take_pending_command(token) else { return };
+        let Some(waiter) = self.reactor.pending.commands.take(token) else { return };
         let PendingCommand { call, attachment, .. } = waiter;
         let is_open = self.is_open(call.key);
         let reactor = &mut self.reactor;
@@ -297,16 +291,21 @@ impl EventLoop {
 
     /// The same for the response of the leader.
     fn on_leader_response(&mut self, token: u64, result: Result<LeaderAnswer, Error>) {
-        let Some(waiter) = self.take_pending_command(token) else { return };
+        let Some(waiter) = self.reactor.pending.commands.take(token) else { return };
         let PendingCommand { call, lease: id, keep_alive_position, .. } = waiter;
         let reactor = &mut self.reactor;
         let result = match (result, keep_alive_position) {
             (Ok(LeaderAnswer::Renewed(ttl)), Some(position)) => {
                 Ok(Next::KeepAliveDone(position, Ok(ttl)))
             }
-            (Ok(LeaderAnswer::Renewed(_)), None) => unreachable!("a renewal has a position"),
+            (Ok(LeaderAnswer::OutdatedUsers), Some(position)) => {
+                Ok(Next::KeepAliveDone(position, Err(Error::AuthOldRevision)))
+            }
+            (Ok(LeaderAnswer::Renewed(_) | LeaderAnswer::OutdatedUsers), None) => {
+                unreachable!("a renewal has a position")
+            }
             (Ok(LeaderAnswer::LeaseTtl(lease)), _) => {
-                service::lease::on_time_to_live(reactor, id, lease)
+                service::lease::on_time_to_live(reactor, &call, id, lease)
             }
             (Ok(LeaderAnswer::Leases(ids)), _) => service::lease::on_sorted(reactor, ids),
             (Ok(LeaderAnswer::Members(members)), _) => {

@@ -1,11 +1,15 @@
-//! Who may call which method while authentication is on.
+//! Who may call which method while authentication is on, and how current the users and roles must
+//! be that decide it.
+
+use std::sync::atomic::Ordering;
 
 use api::service::Rpc;
 
 use super::{Next, Result, reject_learner, submit};
+use crate::State;
 use crate::call::CallInfo;
-use crate::call::users::UnknownUser;
 use crate::reactor_state::{ReactorState, ReadOp};
+use crate::task::internal_client::is_step;
 
 /// What a method requires of its caller before its handler begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +21,9 @@ pub(crate) enum RequiredAccess {
     Permissions,
     /// The caller must be authenticated.
     User,
+    /// The caller must be authenticated as a user who exists.
+    // DIFF(etcd): etcd lets the certificate of a deleted user grant, renew and revoke leases.
+    ExistingUser,
     /// The caller must have the root role.
     Root,
 }
@@ -51,11 +58,8 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
         | Rpc::AuthRoleDelete
         | Rpc::AuthRoleGrantPermission
         | Rpc::AuthRoleRevokePermission => RequiredAccess::Permissions,
-        Rpc::LeaseGrant
-        | Rpc::LeaseRevoke
-        | Rpc::LeaseTimeToLive
-        | Rpc::ClusterMemberList
-        | Rpc::MaintenanceStatus => RequiredAccess::User,
+        Rpc::ClusterMemberList | Rpc::MaintenanceStatus => RequiredAccess::User,
+        Rpc::LeaseGrant | Rpc::LeaseRevoke | Rpc::LeaseTimeToLive => RequiredAccess::ExistingUser,
         Rpc::KvCompact
         | Rpc::ClusterMemberRemove
         | Rpc::ClusterMemberUpdate
@@ -85,23 +89,67 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
     }
 }
 
-/// Rejects an RPC that the user may not make. Returns `Some` if the user is not known yet, and the
-/// RPC must wait. `has_caught_up` says that this member has applied everything that was committed
-/// when the request came.
+/// Whether a member must catch up with the cluster before it checks a caller.
+// DIFF(etcd): etcd never does, so a revoked user can act through a member that lags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CatchUp {
+    /// No, because the member's lag gives the caller nothing.
+    Never,
+    /// Only while it [can expect to succeed](confirms_rescues). Operators need the method without a
+    /// quorum, and it changes no replicated state.
+    IfPossible,
+    /// Yes. The method needs a quorum in any case.
+    Always,
+}
+
+/// The rule for each method. One that is not listed gets the strictest.
+const fn catch_up(rpc: Rpc) -> CatchUp {
+    match rpc {
+        // Apply rejects an entry whose user was identified at an old auth revision. For other
+        // entries it ignores that revision, or checks nothing at all.
+        Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn => CatchUp::Never,
+        // These are checked when the data is read, by users and roles that are at least as new.
+        Rpc::KvRange
+        | Rpc::KvRangeStream
+        | Rpc::Watch
+        | Rpc::LeaseTimeToLive
+        | Rpc::LeaseLeases
+        | Rpc::ClusterMemberList => CatchUp::Never,
+        // The leader turns back a keep-alive that outdated users and roles have permitted.
+        Rpc::LeaseKeepAlive => CatchUp::Never,
+        // The first shows that a member lags, and the second needs no user.
+        Rpc::MaintenanceStatus | Rpc::AuthStatus => CatchUp::Never,
+        Rpc::MaintenanceDefragment
+        | Rpc::MaintenanceHash
+        | Rpc::MaintenanceHashKv
+        | Rpc::MaintenanceSnapshot
+        | Rpc::MaintenanceMoveLeader => CatchUp::IfPossible,
+        _ => CatchUp::Always,
+    }
+}
+
+/// Whether a member catches up before it permits an operation that must also work without a quorum.
+/// A learner does not, because no election tells it that its leader is gone.
+pub(crate) fn confirms_rescues(state: &State) -> bool {
+    state.has_leader() && !state.is_learner.load(Ordering::Relaxed)
+}
+
+/// Rejects an RPC that the user may not make. Returns `Some` if the RPC must wait until this member
+/// has caught up; it is then [checked](check) and handled.
 ///
-/// Another member may have issued a token a moment ago that this member does not know yet. Then the
-/// request is handled again when this member has caught up. This happens only once, so that no
-/// client can make it wait for an entry that does not come.
-pub(crate) fn authorize(
+/// It waits if [`catch_up`] says so, or if another member may have issued the token a moment ago.
+/// This happens only once, so that no client can make it wait for an entry that does not come.
+pub(super) fn authorize(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
-    has_caught_up: bool,
 ) -> Result<Option<Next>> {
-    let required = required_access(call.rpc);
-    if required == RequiredAccess::Nothing {
+    if required_access(call.rpc) == RequiredAccess::Nothing {
         return Ok(None);
     }
+    // The call to which a step belongs has caught up, or makes a write that apply checks.
+    let is_exempt = !reactor.users.may_be_enabled() || is_step(call.key);
+    let rule = if is_exempt { CatchUp::Never } else { catch_up(call.rpc) };
     let is_served_by_learner = matches!(
         call.rpc,
         Rpc::KvRange
@@ -109,16 +157,25 @@ pub(crate) fn authorize(
             | Rpc::MaintenanceSnapshot
             | Rpc::MaintenanceDefragment
     );
-    if !is_served_by_learner {
+    if !is_served_by_learner && (reactor.users.is_enabled() || rule == CatchUp::Always) {
         reject_learner(reactor)?;
     }
-    if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !has_caught_up {
+    if rule == CatchUp::IfPossible && confirms_rescues(&reactor.link.state) {
+        return submit::read_request(reactor, call, request, ReadOp::Rescue).map(Some);
+    }
+    if rule == CatchUp::Always || reactor.users.is_behind_token(call.credentials) {
         return submit::read_request(reactor, call, request, ReadOp::Retry).map(Some);
     }
-    match required {
+    check(reactor, call).map(|()| None)
+}
+
+/// Checks [`required_access`] by the users and roles that this member has now.
+pub(super) fn check(reactor: &mut ReactorState, call: &CallInfo) -> Result<()> {
+    match required_access(call.rpc) {
         RequiredAccess::Nothing | RequiredAccess::Permissions => {}
         RequiredAccess::User => reactor.users.check_identified(call.credentials)?,
+        RequiredAccess::ExistingUser => reactor.users.check_existing(call.credentials)?,
         RequiredAccess::Root => reactor.users.check_admin(call.credentials)?,
     }
-    Ok(None)
+    Ok(())
 }

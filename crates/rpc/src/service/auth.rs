@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 pub(crate) use self::password_check::PasswordCheck;
+use self::password_check::{PASSWORD_BYTES_MAX, repeats_itself};
 use super::{Next, Result, decode, decode_for_voter, reject_learner, submit, write_response};
 use crate::call::CallInfo;
 use crate::member::authenticator::{PasswordClient, random};
@@ -29,8 +30,6 @@ use crate::reactor_state::{Attachment, PendingProposal, ReactorState, ReadOp};
 use crate::task::password::{AuthAttempt, CheckedPassword, PasswordResult};
 use crate::task::{CancelFlag, TaskMessage};
 
-/// The longest password in bytes. bcrypt ignores anything beyond this length.
-const PASSWORD_BYTES_MAX: usize = 72;
 /// From this size in bytes on, a role or a user gets no more grants. The database stores no record
 /// of 2 GiB, and puts up to four records on one page, which has the same limit.
 const RECORD_BYTES_MAX: usize = 256 << 20;
@@ -176,6 +175,11 @@ fn hash(
         let text = "bcrypt: password length exceeds 72 bytes";
         return Err(Status::fixed(Code::Unknown, text));
     }
+    // DIFF(etcd): etcd stores it.
+    if repeats_itself(password.as_bytes()) {
+        let text = "etcdserver: the password repeats itself after a NUL byte, so bcrypt would accept a part of it; choose another";
+        return Err(Status::fixed(Code::InvalidArgument, text));
+    }
     // Apply would reject any other user's entry, but only after the work of hashing the password.
     reactor.users.check_admin(call.credentials)?;
     let cost = reactor.link.state.login.bcrypt_cost;
@@ -239,7 +243,8 @@ pub(crate) fn check_password(
         if check.accepts(&attempt.password) {
             return Ok(CheckedPassword::Correct(attempt));
         }
-        info!("user-name" = attempt.name, "invalid password");
+        let advice = password_check::defect(&attempt.password);
+        info!("user-name" = attempt.name, advice, "invalid password");
         Err(log_auth_failure(&attempt.name, Error::AuthFailed))
     })
 }

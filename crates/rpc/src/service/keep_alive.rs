@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use api::Error;
 use api::request::decode_lease_keep_alive;
 use api::response::LeaseKeepAliveResponseRef;
-use auth::Access;
 use known_bugs::known_bug;
 
 use super::{Direction, Next, Result, kv, lease, standby, stream_failed, submit, unary_too_large};
@@ -35,7 +34,7 @@ struct PendingKeepAlive {
     /// The revision for the response. It is from before the keep-alive, as in etcd, so the lease
     /// did exist at that revision.
     revision: i64,
-    /// Whether it was rejected at first.
+    /// Whether this member or the leader has rejected it at first.
     is_rechecked: bool,
     result: Option<KeepAliveResult>,
 }
@@ -100,9 +99,9 @@ impl KeepAlive {
         let revision = reactor.link.reader.current_revision();
         // A permitted keep-alive must not wait for apply. A rejection does, because this member may
         // not know the token or a new permission yet.
-        let is_rechecked = must_catch_up
-            || (lease::needs_permission_check(reactor, call)
-                && lease::check(reactor, call, id, Access::Write).is_err());
+        let needs_user = reactor.users.may_be_enabled();
+        let is_rechecked =
+            must_catch_up || (needs_user && lease::check_renewal(reactor, call, id).is_err());
         self.pending.push_back(PendingKeepAlive { id, revision, is_rechecked, result: None });
         self.in_flight += 1;
         self.started_since_pause += 1;
@@ -113,12 +112,29 @@ impl KeepAlive {
             self.rechecks_in_flight += 1;
             return Ok(submit::read(reactor, call, ReadOp::LeaseRenew { id, position }));
         }
-        forward_to_leader(reactor, call, id, position)
+        let request = if needs_user {
+            LeaderRequest::LeaseRenewIfCurrent { id, auth_epoch: reactor.users.epoch() }
+        } else {
+            LeaderRequest::LeaseRenew(id)
+        };
+        forward_to_leader(reactor, call, request, position)
     }
 
-    /// Records the result of a keep-alive.
-    pub(crate) fn on_result(&mut self, position: u64, result: KeepAliveResult) {
+    /// Records the result of a keep-alive. One that outdated users and roles have permitted is
+    /// checked again. That happens only once, so that frequent changes let no lease expire.
+    pub(crate) fn on_result(
+        &mut self,
+        reactor: &mut ReactorState,
+        call: &CallInfo,
+        position: u64,
+        result: KeepAliveResult,
+    ) {
         let entry = &mut self.pending[(position - self.responses_sent) as usize];
+        if matches!(result, Err(Error::AuthOldRevision)) && !entry.is_rechecked {
+            entry.is_rechecked = true;
+            self.rechecks_in_flight += 1;
+            return reactor.pending.reads.add(call, ReadOp::LeaseRenew { id: entry.id, position });
+        }
         entry.result = Some(result);
         self.rechecks_in_flight -= usize::from(entry.is_rechecked);
         self.in_flight -= 1;
@@ -192,8 +208,8 @@ pub(super) fn recheck_permission(
     id: i64,
     position: u64,
 ) -> Result<Next> {
-    match lease::check(reactor, call, id, Access::Write) {
-        Ok(()) => forward_to_leader(reactor, call, id, position),
+    match lease::check_renewal(reactor, call, id) {
+        Ok(()) => forward_to_leader(reactor, call, LeaderRequest::LeaseRenew(id), position),
         Err(error) => Ok(Next::KeepAliveDone(position, Err(error))),
     }
 }
@@ -201,9 +217,9 @@ pub(super) fn recheck_permission(
 fn forward_to_leader(
     reactor: &mut ReactorState,
     call: &CallInfo,
-    id: i64,
+    request: LeaderRequest,
     position: u64,
 ) -> Result<Next> {
     let waiter = PendingCommand { keep_alive_position: Some(position), ..PendingCommand::of(call) };
-    submit::forward_to_leader(reactor, waiter, LeaderRequest::LeaseRenew(id))
+    submit::forward_to_leader(reactor, waiter, request)
 }

@@ -6,7 +6,7 @@ use api::internal::OpRef;
 use auth::Access;
 use prost::Message as _;
 
-use super::{Next, Result, decode_for_voter, quota, submit, write_response};
+use super::{Next, Result, access, decode_for_voter, quota, submit, write_response};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
@@ -49,24 +49,8 @@ pub(crate) fn time_to_live(
     request: &[u8],
 ) -> Result<Next> {
     let pb::LeaseTimeToLiveRequest { id, keys } = decode_for_voter(reactor, request)?;
-    if keys && needs_permission_check(reactor, call) {
-        return Ok(submit::read(reactor, call, ReadOp::LeaseKeys(id)));
-    }
     let waiter = PendingCommand { lease: id, ..PendingCommand::of(call) };
     submit::forward_to_leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys })
-}
-
-/// Continues `LeaseTimeToLive` for a user who may not read all keys, once this member knows the
-/// lease's keys.
-pub(super) fn time_to_live_if_permitted(
-    reactor: &mut ReactorState,
-    call: &CallInfo,
-    id: i64,
-) -> Result<Next> {
-    let checked_auth_revision = Some(reactor.users.revision());
-    check(reactor, call, id, Access::Read)?;
-    let waiter = PendingCommand { lease: id, checked_auth_revision, ..PendingCommand::of(call) };
-    submit::forward_to_leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys: true })
 }
 
 /// `LeaseLeases`: lists all leases, if the user may read all of their keys.
@@ -76,26 +60,25 @@ pub(crate) fn leases(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     submit::apply_command(reactor, call, apply::Command::LeaseLeases(user))
 }
 
-/// Whether the user's permissions for a lease depend on its keys.
-pub(super) fn needs_permission_check(reactor: &mut ReactorState, call: &CallInfo) -> bool {
-    reactor.users.is_enabled() && reactor.users.check_admin(call.credentials).is_err()
-}
-
-/// Checks the user's permissions for the keys of a lease, as far as this member has applied them.
-pub(super) fn check(
+/// Checks that the user may write all keys of a lease, as far as this member has applied them.
+pub(super) fn check_renewal(
     reactor: &mut ReactorState,
     call: &CallInfo,
     id: i64,
-    access: Access,
 ) -> std::result::Result<(), Error> {
+    if reactor.users.check_admin(call.credentials).is_ok() {
+        return Ok(());
+    }
+    reactor.users.check_existing(call.credentials)?;
     let identity = reactor.users.proposer(call.credentials)?;
     let users = reactor.link.state.auth.read().clone();
-    apply::check_lease(&users, &identity, &reactor.link.leases.table(), id, access)
+    apply::check_lease(&users, &identity, &reactor.link.leases.table(), id, Access::Write)
 }
 
-/// Responds to `LeaseTimeToLive`. `lease` is `None` if it does not exist.
+/// Continues `LeaseTimeToLive` with the leader's response. `lease` is `None` if it does not exist.
 pub(crate) fn on_time_to_live(
     reactor: &mut ReactorState,
+    call: &CallInfo,
     id: i64,
     lease: Option<apply::LeaseTtl>,
 ) -> Result<Next> {
@@ -110,7 +93,23 @@ pub(crate) fn on_time_to_live(
             keys: lease.keys,
         },
     };
-    write_response(reactor, &response)
+    if !reactor.users.may_be_enabled() {
+        return write_response(reactor, &response);
+    }
+    let bytes = response.keys.iter().map(|key| size_of_val(key) + key.len()).sum();
+    submit::read_with_reservation(reactor, call, bytes, ReadOp::LeaseTimeToLive(Box::new(response)))
+}
+
+/// Responds to `LeaseTimeToLive`, once this member's users and roles are as new as the response.
+// DIFF(etcd): etcd checks the keys that this member knows before it asks the leader for its own.
+pub(super) fn respond_if_permitted(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    response: &pb::LeaseTimeToLiveResponse,
+) -> Result<Next> {
+    access::check(reactor, call)?;
+    reactor.users.check_lease_keys(call.credentials, &response.keys)?;
+    write_response(reactor, response)
 }
 
 /// Continues `LeaseLeases` with apply's list. A leader puts the next lease to expire first, as in

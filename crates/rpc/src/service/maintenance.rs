@@ -11,7 +11,7 @@ use standby::Denial;
 use tokio::time::Instant;
 
 use super::{
-    CallStream, Next, Result, decode, decode_for_voter, spawn, store_error, submit,
+    CallStream, Next, Result, access, decode, decode_for_voter, spawn, store_error, submit,
     unary_too_large, write_response,
 };
 use crate::call::{CallInfo, CallKey};
@@ -186,6 +186,8 @@ pub(crate) fn on_view(
     call: &CallInfo,
     view: apply::SnapshotView,
 ) -> Result<Next> {
+    // The view may have keys from after the user has lost the role.
+    access::check(reactor, call)?;
     if call.rpc == api::service::Rpc::MaintenanceSnapshot {
         let version = reactor.link.state.storage_version.read().clone().unwrap_or_default();
         let cursor = SnapshotCursor::new(&view.tx, version, reactor.now);

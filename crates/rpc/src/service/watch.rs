@@ -1,7 +1,5 @@
 //! `etcdserverpb.Watch`: passes requests to the watch hub, and encodes its responses.
 
-use std::sync::Arc;
-
 use api::error::transport;
 use api::etcdserverpb as pb;
 use api::frame::{MESSAGE_BYTES_MAX, TooLarge};
@@ -17,7 +15,6 @@ use pb::watch_request::RequestUnion;
 
 use super::{Direction, Next, Result, decode, standby, stream_failed, submit};
 use crate::call::CallInfo;
-use crate::call::users::UnknownUser;
 use crate::observe::operation;
 use crate::reactor_state::{ReactorState, ReadOp};
 
@@ -51,7 +48,7 @@ pub(crate) fn request(
     // A lagging standby keeps its existing watchers, so only new ones are checked against the gate.
     let must_catch_up =
         reactor.has_gate() && is_create(request) && standby::must_catch_up(reactor, call, request)?;
-    if must_catch_up || reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
+    if must_catch_up || reactor.users.is_behind_token(call.credentials) {
         return submit::read_request(reactor, call, request, |range| {
             ReadOp::WatchRetry(stream, range)
         });
@@ -80,20 +77,7 @@ pub(crate) fn handle_request(
                 return reject_create(reactor, error);
             }
             reactor.observer.start_request(call, || operation::watch(&create));
-            let user = match reactor.users.identify(call.credentials) {
-                Ok(user) if !user.is_nobody() => Some(Arc::clone(&user.name)),
-                _ => None,
-            };
-            // No user has the empty name, so the hub ends such a watcher when authentication is
-            // turned on.
-            let user = match user {
-                None if reactor.has_gate()
-                    && reactor.link.state.gate().ends_anonymous_watchers() =>
-                {
-                    Some(Arc::from(""))
-                }
-                user => user,
-            };
+            let user = Some(reactor.users.watcher_name(call.credentials));
             let has = |filter: FilterType| create.filters.contains(&filter.into());
             reactor.pending.watches.commands.push(Command::Create(Create {
                 stream,

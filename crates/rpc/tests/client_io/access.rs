@@ -1,13 +1,15 @@
 //! Tests which users may call which methods while authentication is on.
 
+use std::sync::atomic::Ordering;
+
 use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request::RequestRange;
 use api::service::{Kind, Method, SERVICES};
 use api::{v3electionpb, v3lockpb};
 use prost::Message;
-use testkit::kv;
+use testkit::{eventually_async, kv};
 
-use crate::auth::Users;
+use crate::auth::{Users, authenticate, member_with_signed_tokens};
 use crate::client::{Client, PUT, RANGE, TXN, WATCH, frame};
 use crate::member::{Member, limits};
 
@@ -179,6 +181,139 @@ async fn each_method_authorizes_each_user_as_etcd_does() {
             responses += &send_request(&users.client, method, token).await;
         }
         assert_eq!(responses, *expected, "{path} to nobody, alice, bob and root");
+    }
+}
+
+/// The methods that a lagging member may serve by its own users and roles, because it responds with
+/// data that is as old, or because they need no user.
+const SERVED_WHILE_LAGGING: &[&str] =
+    &["Watch", "LeaseLeases", "MemberList", "Status", "AuthStatus"];
+
+fn methods_with_users() -> impl Iterator<Item = &'static Method> {
+    let methods = SERVICES.iter().flat_map(|service| service.methods);
+    methods.filter(|method| {
+        method.service.starts_with("etcdserverpb") && method.name != "Authenticate"
+    })
+}
+
+/// Makes a call, and returns its error, or `None` if it has a response.
+async fn error_of(client: &Client, method: &Method, token: Option<&str>) -> Option<String> {
+    let headers = Vec::from_iter(token.map(|token| ("token", token)));
+    let mut call = client.open(method.path, &headers).await;
+    call.send_bytes(frame_of(&request(method.path)), method.kind == Kind::Unary);
+    call.next_bytes().await.err().map(|end| end.message)
+}
+
+#[tokio::test]
+async fn an_old_password_achieves_nothing_at_a_lagging_member() {
+    for member in [Member::start(), member_with_signed_tokens("lagging")] {
+        let users = Users::enabled(&member).await;
+        let change = pb::AuthUserChangePasswordRequest {
+            name: "root".to_owned(),
+            password: "root".to_owned(),
+            ..Default::default()
+        };
+        for method in methods_with_users().filter(|it| !SERVED_WHILE_LAGGING.contains(&it.name)) {
+            let token = authenticate(&users.client, "root").await;
+            member.mock.lag();
+            let path = "/etcdserverpb.Auth/UserChangePassword";
+            let changed = users.client.call_with(path, &[("token", &token)], frame(&change)).await;
+            assert_eq!(changed.error(), "0 ");
+            let error = error_of(&users.client, method, Some(&token)).await.unwrap_or_default();
+            let is_rejected = error.ends_with("auth token") || error.ends_with("store is old");
+            assert!(is_rejected, "{}: {error}", method.path);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_anonymous_call_achieves_nothing_at_a_member_that_lacks_auth_enable() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    for method in methods_with_users().filter(|it| !SERVED_WHILE_LAGGING.contains(&it.name)) {
+        let token = authenticate(&users.client, "root").await;
+        let path = "/etcdserverpb.Auth/AuthDisable";
+        assert_eq!(users.client.call_with(path, &[("token", &token)], frame(&())).await.code, 0);
+        member.mock.lag();
+        assert_eq!(users.client.call("/etcdserverpb.Auth/AuthEnable", &()).await.code, 0);
+        let error = error_of(&users.client, method, None).await.unwrap_or_default();
+        let is_rejected = error.ends_with("user name is empty") || error.ends_with("store is old");
+        assert!(is_rejected, "{}: {error}", method.path);
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_lacks_only_the_login_accepts_its_token() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    member.mock.lag();
+    let token = authenticate(&users.client, "bob").await;
+    let put = users.client.call_with(PUT, &[("token", &token)], frame(&kv::put("k", "v"))).await;
+    assert_eq!(put.error(), "0 ");
+}
+
+#[tokio::test]
+async fn a_member_that_lacks_a_change_of_users_accepts_a_token_from_after_it() {
+    let member = member_with_signed_tokens("fresh");
+    let users = Users::enabled(&member).await;
+    // Another member with the same key and the same history issues the token.
+    let issuer = member_with_signed_tokens("fresh-issuer");
+    let issuer_users = Users::enabled(&issuer).await;
+    let grant = pb::AuthUserGrantRoleRequest { user: "alice".to_owned(), role: "keys".to_owned() };
+    member.mock.lag();
+    for users in [&users, &issuer_users] {
+        users.root("/etcdserverpb.Auth/UserGrantRole", &grant).await;
+    }
+    let token = authenticate(&issuer_users.client, "alice").await;
+    let range = pb::RangeRequest { serializable: true, ..kv::range("k", "") };
+    let response = users.client.call_with(RANGE, &[("token", &token)], frame(&range)).await;
+    assert_eq!(response.error(), "0 ");
+}
+
+#[tokio::test]
+async fn a_member_without_users_does_not_catch_up() {
+    let (member, client) = Member::start_with_client().await;
+    for method in methods_with_users().filter(|method| {
+        ["Put", "Compact", "LeaseGrant", "LeaseKeepAlive", "LeaseTimeToLive", "Snapshot"]
+            .contains(&method.name)
+    }) {
+        error_of(&client, method, None).await;
+    }
+    assert_eq!(member.mock.request_counts().1, 0);
+}
+
+#[tokio::test]
+async fn root_can_rescue_a_member_that_loses_its_leader() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    let method = |name| methods_with_users().find(|method| method.name == name).expect("a method");
+    member.mock.pause();
+    let lose_leader = async {
+        eventually_async("a read to wait", async || member.mock.has_paused_event()).await;
+        member.state.leader.store(0, Ordering::Relaxed);
+    };
+    let (error, ()) =
+        tokio::join!(error_of(&users.client, method("Snapshot"), Some(&users.root)), lose_leader);
+    assert_eq!(error, None);
+    for name in ["Status", "MemberList", "Snapshot", "Defragment", "HashKV"] {
+        assert_eq!(error_of(&users.client, method(name), Some(&users.root)).await, None, "{name}");
+    }
+    let error = error_of(&users.client, method("Snapshot"), Some(&users.bob)).await;
+    assert_eq!(error.as_deref(), Some("etcdserver: permission denied"));
+}
+
+#[tokio::test]
+async fn the_keys_of_a_lease_are_checked_as_the_leader_reports_them() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    member.state.leader.store(2, Ordering::Relaxed);
+    for (key, expected) in [("k2", "0 "), ("z", "7 etcdserver: permission denied")] {
+        let lease = apply::LeaseTtl { ttl: 1, granted_ttl: 2, keys: vec!["k".into(), key.into()] };
+        member.mock.set_leader_response(Ok(rpc::LeaderAnswer::LeaseTtl(Some(lease))));
+        let path = "/etcdserverpb.Lease/LeaseTimeToLive";
+        let body = frame_of(&request(path));
+        let response = users.client.call_with(path, &[("token", &users.bob)], body).await;
+        assert_eq!(response.error(), expected);
     }
 }
 

@@ -51,7 +51,7 @@ async fn try_authenticate(client: &Client, name: &str, password: &str) -> CallRe
     client.call("/etcdserverpb.Auth/Authenticate", &request).await
 }
 
-async fn authenticate(client: &Client, name: &str) -> String {
+pub(crate) async fn authenticate(client: &Client, name: &str) -> String {
     try_authenticate(client, name, name).await.ok::<pb::AuthenticateResponse>().token
 }
 
@@ -105,14 +105,14 @@ async fn a_password_grants_access_and_changing_it_revokes_access() {
     assert_eq!(get(client, &users.bob, "k").await, "16 etcdserver: invalid auth token");
     assert_eq!(try_authenticate(client, "bob", "bob").await.error(), failed);
     assert_eq!(try_authenticate(client, "bob", &longest).await.error(), "0 ");
-    // As in etcd, bcrypt uses only the first 72 bytes, so a longer password that begins with them
-    // is accepted.
-    assert_eq!(try_authenticate(client, "bob", &format!("{longest}x")).await.error(), "0 ");
+    assert_eq!(try_authenticate(client, "bob", &format!("{longest}x")).await.error(), failed);
     let headers = [("token", users.root.as_str())];
-    let change = frame(&change(&format!("{longest}x")));
+    let too_long = frame(&change(&format!("{longest}x")));
     let path = "/etcdserverpb.Auth/UserChangePassword";
-    let response = client.call_with(path, &headers, change).await;
+    let response = client.call_with(path, &headers, too_long).await;
     assert_eq!(response.error(), "2 bcrypt: password length exceeds 72 bytes");
+    let response = client.call_with(path, &headers, frame(&change("a\0a"))).await;
+    assert!(response.error().starts_with("3 etcdserver: the password repeats itself"));
 
     // A user without a password can't log in with any.
     let options = Some(UserAddOptions { no_password: true });

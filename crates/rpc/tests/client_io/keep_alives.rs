@@ -103,8 +103,7 @@ async fn only_a_rejected_keep_alive_waits_for_this_member_to_catch_up() {
     let end = stream.next_bytes().await.expect_err("the end");
     assert_eq!(end.message, "etcdserver: permission denied");
     let requested = member.mock.leader_requests();
-    assert!(
-        requested.iter().all(|item| *item == rpc::LeaderRequest::LeaseRenew(1)),
-        "{requested:?}"
-    );
+    let is_permitted =
+        |item| matches!(item, &rpc::LeaderRequest::LeaseRenewIfCurrent { id: 1, .. });
+    assert!(requested.iter().all(is_permitted), "{requested:?}");
 }

@@ -62,6 +62,12 @@ struct Inner {
     clock: OsClock,
     index: u64,
     is_paused: bool,
+    /// Whether consensus has received something while it was paused.
+    has_paused_event: bool,
+    lag: Lag,
+    /// What a lagging member has not published yet.
+    unpublished_users: Option<auth::Reader>,
+    unpublished_tokens: Vec<auth::TokenChange>,
     /// Whether the deferred work of applied entries is suspended.
     is_idle: bool,
     rejection: Option<Error>,
@@ -77,6 +83,14 @@ struct Inner {
     reads: usize,
     /// The sizes of the batches in which proposals arrived.
     batches: Vec<usize>,
+}
+
+/// See [`MockBackend::lag`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lag {
+    None,
+    FromNextProposal,
+    UntilNextRead,
 }
 
 /// The capacity of each of the member's queues.
@@ -442,6 +456,10 @@ impl MockBackend {
             clock: OsClock::new(),
             index: 0,
             is_paused: false,
+            has_paused_event: false,
+            lag: Lag::None,
+            unpublished_users: None,
+            unpublished_tokens: Vec::new(),
             is_idle: false,
             rejection: None,
             proposals_to_lose: 0,
@@ -474,6 +492,16 @@ impl MockBackend {
     pub(crate) fn resume(&self) {
         self.lock().is_paused = false;
         self.resumed.notify_all();
+    }
+
+    pub(crate) fn has_paused_event(&self) -> bool {
+        self.lock().has_paused_event
+    }
+
+    /// Hides the users and tokens of the next proposal from the RPC layer until that asks for a
+    /// read index, as if another member had served it.
+    pub(crate) fn lag(&self) {
+        self.lock().lag = Lag::FromNextProposal;
     }
 
     /// Delays the work of compactions that were applied.
@@ -519,7 +547,8 @@ impl MockBackend {
 
     fn consensus(&self, mut events: tokio::sync::mpsc::Receiver<Event>, inbox: &Inbox) {
         while let Some(event) = events.blocking_recv() {
-            let inner = self.lock();
+            let mut inner = self.lock();
+            inner.has_paused_event |= inner.is_paused;
             let mut inner = self
                 .resumed
                 .wait_while(inner, |inner| inner.is_paused)
@@ -548,6 +577,10 @@ impl MockBackend {
                 }
                 (Event::Read { id }, rejection) => {
                     inner.reads += 1;
+                    if inner.lag == Lag::UntilNextRead {
+                        inner.lag = Lag::None;
+                        inner.publish_users();
+                    }
                     let result = rejection.map_or(Ok(()), Err);
                     inbox.push(ReactorMessage::ReadReady { id, result });
                 }
@@ -655,7 +688,14 @@ impl Inner {
         let leases = self.applier.leases();
         let table = leases.table();
         match request {
-            LeaderRequest::LeaseRenew(id) if self.state.is_leader() => {
+            LeaderRequest::LeaseRenewIfCurrent { auth_epoch, .. }
+                if auth_epoch < self.applier.auth().epoch() =>
+            {
+                Ok(LeaderAnswer::OutdatedUsers)
+            }
+            LeaderRequest::LeaseRenew(id) | LeaderRequest::LeaseRenewIfCurrent { id, .. }
+                if self.state.is_leader() =>
+            {
                 Ok(LeaderAnswer::Renewed(table.get(id).map(|lease| lease.ttl)))
             }
             LeaderRequest::LeaseTimeToLive { id, keys } if self.state.is_leader() => {
@@ -668,6 +708,9 @@ impl Inner {
     }
 
     fn propose(&mut self, proposals: Vec<Proposal>, inbox: &Inbox) {
+        if self.lag == Lag::FromNextProposal {
+            self.lag = Lag::UntilNextRead;
+        }
         let entries = proposals
             .into_iter()
             .map(|proposal| {
@@ -710,6 +753,18 @@ impl Inner {
         self.watch(Vec::new(), inbox);
     }
 
+    fn publish_users(&mut self) {
+        if !self.unpublished_tokens.is_empty() {
+            self.state.change_tokens(std::mem::take(&mut self.unpublished_tokens));
+        }
+        if let Some(users) = self.unpublished_users.take() {
+            self.state.set_auth(users);
+        }
+        let applied = self.applier.applied_index();
+        self.state.applied.store(applied, std::sync::atomic::Ordering::Release);
+        self.state.committed.store(applied, std::sync::atomic::Ordering::Release);
+    }
+
     fn settle(&mut self, mut out: Output, inbox: &Inbox) {
         if !out.membership.is_empty() {
             *self.state.cluster.write() = Arc::new(self.applier.cluster().clone());
@@ -726,14 +781,10 @@ impl Inner {
                 self.applier.handle(Input::Defragmented(done), now, &mut out);
             }
         }
-        let applied = self.applier.applied_index();
-        self.state.applied.store(applied, std::sync::atomic::Ordering::Release);
-        self.state.committed.store(applied, std::sync::atomic::Ordering::Release);
-        if let Some(users) = out.auth.take() {
-            self.state.set_auth(users);
-        }
-        if !out.tokens.is_empty() {
-            self.state.change_tokens(std::mem::take(&mut out.tokens));
+        self.unpublished_users = out.auth.take().or(self.unpublished_users.take());
+        self.unpublished_tokens.append(&mut out.tokens);
+        if self.lag != Lag::UntilNextRead {
+            self.publish_users();
         }
         let backend = self.applier.backend();
         for (reported, bytes) in [

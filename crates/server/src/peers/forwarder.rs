@@ -117,6 +117,9 @@ impl Forwarder {
         let request = match forwarded.request {
             LeaderRequest::Promote(id) => return self.spawn_promotion(id, forwarded),
             LeaderRequest::LeaseRenew(id) => Request::Renew(id),
+            LeaderRequest::LeaseRenewIfCurrent { id, auth_epoch } => {
+                Request::RenewIfCurrent { id, auth_epoch }
+            }
             LeaderRequest::LeaseTimeToLive { id, keys } => Request::TimeToLive { id, keys },
         };
         let deadline = forwarded.deadline.saturating_duration_since(self.epoch);

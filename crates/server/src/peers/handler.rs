@@ -41,8 +41,9 @@ impl PeerRequests {
                 let result = self.linearizable_read().await.map_err(|error| error.to_string());
                 send(reply, result.map(|()| self.state.cluster().downgrade().enabled));
             }
-            Request::LeaseRenew { id, reply } => {
-                send(reply, with_timeout(self.limits.lease_answer(), self.renew(id)).await);
+            Request::LeaseRenew { id, auth_epoch, reply } => {
+                let renewal = self.renew(id, auth_epoch);
+                send(reply, with_timeout(self.limits.lease_answer(), renewal).await);
             }
             Request::LeaseTimeToLive { id, keys, reply } => {
                 let key_list_timeout = if keys { self.timeout } else { Duration::ZERO };

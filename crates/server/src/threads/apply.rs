@@ -327,9 +327,11 @@ impl ApplyStage {
             );
         }
         let now = self.clock.monotonic();
+        let have_users_changed = out.auth.is_some();
+        // Tokens come before the applied index, by which an unknown token counts as invalid.
+        self.publisher.publish_users(out);
         self.publisher.publish(&self.applier, now);
         self.publish_commit_lag();
-        let have_users_changed = out.auth.is_some();
         self.publisher.publish_output(&self.applier, out, now, self.clock.unix_time());
         if have_users_changed {
             self.watchers.on_users_changed();

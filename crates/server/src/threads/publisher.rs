@@ -151,7 +151,7 @@ impl Publisher {
         }
     }
 
-    /// Publishes what has happened, like compactions, new leases and changes of users.
+    /// Publishes what has happened, like compactions and new leases.
     pub(crate) fn publish_output(
         &mut self,
         applier: &Applier,
@@ -180,11 +180,16 @@ impl Publisher {
                 unix_time,
             );
         }
-        if let Some(reader) = out.auth.take() {
-            self.state.set_auth(reader);
-        }
+    }
+
+    /// Publishes changes of tokens, users and roles. Tokens come first, because apply would accept
+    /// a request that pairs a dropped token with the new auth revision.
+    pub(crate) fn publish_users(&self, out: &mut Output) {
         if !out.tokens.is_empty() {
             self.state.change_tokens(std::mem::take(&mut out.tokens));
+        }
+        if let Some(reader) = out.auth.take() {
+            self.state.set_auth(reader);
         }
     }
 
@@ -271,7 +276,7 @@ impl Publisher {
     fn publish_gauges(&self, applier: &Applier) {
         let state = &self.state;
         let applied = applier.applied_index();
-        state.applied.store(applied, Ordering::Relaxed);
+        state.applied.store(applied, Ordering::Release);
         let size = applier.backend().size() as i64;
         let in_use = applier.backend().live_size() as i64;
         state.db_size.store(size, Ordering::Relaxed);

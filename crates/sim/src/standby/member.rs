@@ -119,7 +119,7 @@ impl World {
         let host = &mut self.nodes[node];
         let files = StandbyFiles(host.files());
         let Some(process) = &mut host.process else { return };
-        process.hub.set_users(&process.auth, &mut Vec::new());
+        process.hub.set_users(&process.auth);
         let stored = files.successor(self.cluster_id);
         let age = files.age(Duration::from_nanos(self.now), now);
         let is_removed = process.applier.cluster().is_removed(process.id);

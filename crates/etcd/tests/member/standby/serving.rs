@@ -7,7 +7,7 @@ use testkit::Scratch;
 use testkit::etcd::{Failure, refused};
 
 use super::*;
-use crate::auth::{add_users, enable};
+use crate::auth::{add_users, enable, login};
 use crate::support::freeze;
 
 const SUCCESSOR_KNOWN: &str = "etcd_server_standby_successor_known";
@@ -163,6 +163,8 @@ fn a_standby_ends_watchers_without_a_user_when_authentication_is_turned_on() {
     let mut events = watch(&client, 0);
     add_users(&cluster.server(0).client());
     enable(&cluster.server(0).client());
+    let root = cluster.server(0).client().with(&login(cluster.server(0), "root"));
+    root.put(b"near", b"1").expect("a put");
     let end = events.next::<pb::WatchResponse>().expect("a response");
     assert!(end.canceled);
     assert_contains(&end.cancel_reason, "permission denied");

@@ -37,8 +37,6 @@ pub(crate) struct PendingCommand {
     pub(crate) lease: i64,
     /// The position of a keep-alive in its stream; `None` if the call is about something else.
     pub(crate) keep_alive_position: Option<u64>,
-    /// The auth revision at which the user's permissions were checked, if the response shows keys.
-    pub(crate) checked_auth_revision: Option<u64>,
     /// What the call needs with its proposal, if that is being prepared.
     pub(crate) attachment: Attachment,
 }
@@ -47,13 +45,7 @@ impl PendingCommand {
     /// An RPC that needs nothing but the response.
     pub(crate) fn of(call: &CallInfo) -> Self {
         let attachment = Attachment::None;
-        Self {
-            call: *call,
-            lease: 0,
-            keep_alive_position: None,
-            checked_auth_revision: None,
-            attachment,
-        }
+        Self { call: *call, lease: 0, keep_alive_position: None, attachment }
     }
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use api::Error;
-use api::etcdserverpb::TxnRequest;
+use api::etcdserverpb::{LeaseTimeToLiveResponse, TxnRequest};
 use api::service::Rpc;
 use apply::compatibility::Draft;
 use cluster::Version;
@@ -47,13 +47,15 @@ pub(crate) enum ReadOp {
         id: i64,
         position: u64,
     },
-    /// Check whether the user may see the keys of this lease, and request its TTL.
-    LeaseKeys(i64),
+    /// Check whether the user may see this response of the leader.
+    LeaseTimeToLive(Box<LeaseTimeToLiveResponse>),
     /// Check a user's password.
     Authenticate(Box<AuthAttempt>),
     /// Handle the request in the batch's arena again: this member did not know its token the first
     /// time, or its RBAC state may have been stale.
     Retry(Range<usize>),
+    /// The same for a request that is also handled if the member loses its leader meanwhile.
+    Rescue(Range<usize>),
     /// The same for a request of a watch stream, with the stream's ID at the watch hub.
     WatchRetry(u64, Range<usize>),
 }
@@ -61,7 +63,7 @@ pub(crate) enum ReadOp {
 impl ReadOp {
     #[inline]
     fn is_for_lease(&self) -> bool {
-        matches!(self, Self::LeaseRenew { .. } | Self::LeaseKeys(_))
+        matches!(self, Self::LeaseRenew { .. } | Self::LeaseTimeToLive(_))
     }
 }
 
@@ -104,6 +106,7 @@ impl PendingRead {
         let (ReadOp::Range(range)
         | ReadOp::RangeStream(range)
         | ReadOp::Retry(range)
+        | ReadOp::Rescue(range)
         | ReadOp::WatchRetry(_, range)) = &mut self.op
         else {
             return (self, Vec::new());
@@ -294,6 +297,16 @@ impl Reads {
     /// Removes and returns the reads that wait for this read index.
     pub(crate) fn take(&mut self, id: u64) -> Option<ReadBatch> {
         self.in_flight_batches.remove(&id)
+    }
+
+    /// Removes and returns the reads of the kind [`ReadOp::Rescue`], each with its request.
+    pub(crate) fn take_rescues(&mut self) -> Vec<(PendingRead, Vec<u8>)> {
+        let mut rescues = Vec::new();
+        for ReadBatch { arena, waiters, .. } in self.in_flight_batches.values_mut() {
+            let reads = waiters.extract_if(.., |read| matches!(read.op, ReadOp::Rescue(_)));
+            rescues.extend(reads.map(|read| read.detach(arena)));
+        }
+        rescues
     }
 
     /// Fails all reads of a batch.

@@ -35,7 +35,7 @@ pub(crate) fn start(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
 
 /// Proposes the entries for a grant, once the state is fresh enough.
 pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let pb::AuthRoleGrantPermissionRequest { name, perm } = decode(request)?;
+    let pb::AuthRoleGrantPermissionRequest { name, perm } = decode_for_voter(reactor, request)?;
     let Some(perm) = perm else {
         return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     };

@@ -67,20 +67,33 @@ impl AttemptTask {
     async fn forward_to_leader(&self) -> io::Result<End> {
         let url = self.url()?;
         let mut renew_ids = Vec::new();
+        let mut auth_epochs = Vec::new();
         let mut ttl_requests = Vec::new();
         for request in &self.attempt.requests {
             match *request {
                 Request::Renew(id) => renew_ids.push(id),
+                Request::RenewIfCurrent { id, auth_epoch } => {
+                    auth_epochs.resize(renew_ids.len(), 0);
+                    auth_epochs.push(auth_epoch);
+                    renew_ids.push(id);
+                }
                 Request::TimeToLive { id, keys } => ttl_requests.push((id, keys)),
             }
         }
         let batching = if ttl_requests.is_empty() {
             let on_responses = |responses: Vec<Renewed>| {
-                for Renewed { position, ttl, .. } in responses {
-                    self.respond(position, LeaderAnswer::Renewed(ttl));
+                for Renewed { position, ttl, has_outdated_users, .. } in responses {
+                    let response = if has_outdated_users {
+                        LeaderAnswer::OutdatedUsers
+                    } else {
+                        LeaderAnswer::Renewed(ttl)
+                    };
+                    self.respond(position, response);
                 }
             };
-            self.connections.renew(url, &renew_ids, self.timeout(), on_responses).await?
+            self.connections
+                .renew(url, &renew_ids, auth_epochs, self.timeout(), on_responses)
+                .await?
         } else {
             let on_response = |position: usize, lease: Option<LeaseTtl>| {
                 let lease = lease.map(|LeaseTtl { ttl, granted_ttl, keys }| {
@@ -117,14 +130,17 @@ impl AttemptTask {
 
 /// This member's response as the leader; `None` if it has none now.
 async fn handle_locally(request: Request, requests: &PeerRequests) -> Option<LeaderAnswer> {
-    match request {
-        Request::Renew(id) => {
-            to_definitive_response(requests.renew(id).await).map(LeaderAnswer::Renewed)
-        }
+    let (id, auth_epoch) = match request {
+        Request::Renew(id) => (id, None),
+        Request::RenewIfCurrent { id, auth_epoch } => (id, Some(auth_epoch)),
         Request::TimeToLive { id, keys } => {
-            to_definitive_response(requests.time_to_live(id, keys).await)
-                .map(LeaderAnswer::LeaseTtl)
+            let result = requests.time_to_live(id, keys).await;
+            return to_definitive_response(result).map(LeaderAnswer::LeaseTtl);
         }
+    };
+    match requests.renew(id, auth_epoch).await {
+        Err(LeaseRefusal::OutdatedUsers) => Some(LeaderAnswer::OutdatedUsers),
+        result => to_definitive_response(result).map(LeaderAnswer::Renewed),
     }
 }
 

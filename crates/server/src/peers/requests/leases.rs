@@ -21,8 +21,15 @@ impl PeerRequests {
         self.pending.lock().leases.complete(token, response);
     }
 
-    /// Renews a lease. Returns its new TTL.
-    pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
+    /// Renews a lease, unless users or roles have changed since `auth_epoch`. Returns its new TTL.
+    pub(crate) async fn renew(
+        &self,
+        id: i64,
+        auth_epoch: Option<u64>,
+    ) -> Result<i64, LeaseRefusal> {
+        if auth_epoch.is_some_and(|epoch| epoch < self.state.auth.read().epoch()) {
+            return Err(LeaseRefusal::OutdatedUsers);
+        }
         failpoint_async!(beforeServeHTTPLeaseRenew);
         failpoint_async!(beforeCheckpointInLeaseRenew);
         let lease = self.query_consensus(LeaseRequest::Renew(id)).await?;

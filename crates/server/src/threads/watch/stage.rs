@@ -110,7 +110,7 @@ impl WatchStage {
 
     fn load_auth_state(&mut self) {
         let users = self.state.auth.read().clone();
-        self.hub.set_users(&users, &mut self.responses);
+        self.hub.set_users(&users);
     }
 
     pub(super) fn handle(&mut self, input: WatchInput) {

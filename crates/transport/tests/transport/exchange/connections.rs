@@ -114,7 +114,8 @@ async fn renew(
     let on_responses = |new: Vec<transport::Renewed>| {
         responses.extend(new.iter().map(|response| (response.position, response.ttl)));
     };
-    let result = Connections::new(None).renew(url.clone(), ids, PATIENCE, on_responses).await;
+    let result =
+        Connections::new(None).renew(url.clone(), ids, Vec::new(), PATIENCE, on_responses).await;
     (result.ok(), responses)
 }
 
@@ -285,6 +286,19 @@ async fn the_time_to_live_from_etcd_is_about_the_last_lease_and_wrong_responses_
 }
 
 #[tokio::test]
+async fn each_keep_alive_of_a_request_has_its_own_auth_epoch() {
+    let node = Node::start(1);
+    let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
+    let mut responses = Vec::new();
+    let on_responses = |new: Vec<transport::Renewed>| {
+        responses.extend(new.iter().map(|response| (response.ttl, response.has_outdated_users)));
+    };
+    let connections = Connections::new(None);
+    connections.renew(url, &[1; 4], vec![0, 1, 2], PATIENCE, on_responses).await.expect("answers");
+    assert_eq!(responses, [(Some(60), false), (None, true), (Some(60), false), (Some(60), false)]);
+}
+
+#[tokio::test]
 async fn one_request_renews_many_leases() {
     let node = Node::start(1);
     let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
@@ -313,7 +327,10 @@ async fn a_slow_keep_alive_does_not_delay_the_others_of_its_request() {
         }
     };
     let ids = [SLOW_LEASE, 1, SLOW_LEASE];
-    Connections::new(None).renew(url, &ids, PATIENCE, on_responses).await.expect("an answer");
+    Connections::new(None)
+        .renew(url, &ids, Vec::new(), PATIENCE, on_responses)
+        .await
+        .expect("an answer");
     assert_eq!(parts, [[(1, Some(60))], [(2, Some(5))]]);
 }
 

@@ -103,8 +103,11 @@ impl Owner for Recorder {
             }
             // Never answered, as by a server that stops.
             Request::DowngradeEnabled { .. } => {}
-            Request::LeaseRenew { id: 1, reply } => drop(reply.send(Ok(60))),
-            Request::LeaseRenew { id: SLOW_LEASE, reply } => {
+            Request::LeaseRenew { auth_epoch: Some(1), reply, .. } => {
+                let _ = reply.send(Err(LeaseRefusal::OutdatedUsers));
+            }
+            Request::LeaseRenew { id: 1, reply, .. } => drop(reply.send(Ok(60))),
+            Request::LeaseRenew { id: SLOW_LEASE, reply, .. } => {
                 self.slow_keep_alives.lock().push(reply)
             }
             Request::LeaseRenew { reply, .. } => drop(reply.send(Err(LeaseRefusal::NotFound))),
