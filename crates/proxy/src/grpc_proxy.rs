@@ -22,6 +22,7 @@ mod leasing;
 mod members;
 mod memory;
 mod metrics;
+mod namespace;
 mod payload_log;
 mod port;
 mod registry;

@@ -3,15 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use api::etcdserverpb::LeaseTimeToLiveResponse;
 use api::service::Rpc;
 use api::{Code, Error, Status};
 use bytes::Bytes;
 use client::relay::Retry;
 use grpc::server::{deadline_error, deadline_grace, is_context_error, may_write};
 
-use super::call::{Call, decode, encode};
-use super::{Proxy, streams, watch};
+use super::call::{Call, encode};
+use super::{Proxy, namespace, streams, watch};
 
 /// How long a unary RPC without a deadline waits while no member is reachable.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,6 +43,7 @@ async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
         Rpc::Watch => Box::pin(watch::serve(&proxy.watch_ranges, members, call)).await,
         Rpc::LeaseKeepAlive => Box::pin(streams::keep_alive(members, call)).await,
         Rpc::ElectionObserve => Box::pin(streams::observe(members, call)).await,
+        Rpc::MaintenanceSnapshot if !members.namespace.is_empty() => Err(namespace::NO_SNAPSHOTS),
         Rpc::MaintenanceSnapshot => Box::pin(proxy.snapshots.serve(members, call)).await,
         Rpc::KvRangeStream => Err(Status::fixed(
             Code::Unimplemented,
@@ -77,12 +77,14 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
             let _copy = call.reserve_memory(request.len())?;
             let relay = proxy.members.for_calls(caller);
             let retry = if may_write(rpc) { Retry::IfUnsent } else { Retry::IfUnavailable };
+            let prefix = &proxy.members.namespace;
+            if rpc == Rpc::LeaseRevoke && !prefix.is_empty() {
+                Box::pin(namespace::check_revocation(prefix, &relay, request.clone())).await?;
+            }
+            let request = namespace::add(prefix, rpc, request)?;
             let response = Box::pin(relay.unary(rpc, retry, request)).await?;
             proxy.kv.after_call(rpc);
-            match rpc {
-                Rpc::LeaseTimeToLive => strip_namespace(response, &proxy.members.namespace),
-                _ => Ok(response),
-            }
+            namespace::strip(prefix, rpc, response)
         }
     }
 }
@@ -98,14 +100,6 @@ fn status_for_client(rpc: Rpc, status: Status) -> Status {
         return Status { code: Code::Unavailable, ..status };
     }
     status
-}
-
-/// Limits the keys of a lease to those in the namespace, without their prefix.
-fn strip_namespace(response: Bytes, namespace: &[u8]) -> Result<Bytes, Status> {
-    let mut response: LeaseTimeToLiveResponse = decode(response)?;
-    let in_namespace = response.keys.iter().filter(|key| key.starts_with(namespace));
-    response.keys = in_namespace.map(|key| key.slice(namespace.len()..)).collect();
-    Ok(encode(&response))
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::call::{Call, NOT_READING, decode, encode};
 use super::connection_state::MemoryReservation;
 use super::members::{MemberClients, RETRY_BACKOFF};
+use super::namespace;
 
 /// The memory of a keep-alive until it completes. It counts as part of its stream's request.
 const KEEP_ALIVE_BYTES: usize = 128;
@@ -139,7 +140,7 @@ async fn requests_when_writable(call: &Call) -> Result<Vec<Bytes>, Status> {
 /// at the member.
 pub(super) async fn observe(members: &MemberClients, call: &Call) -> Result<(), Status> {
     let relay = members.for_streams(&call.caller);
-    let request = call.request().await?;
+    let request = namespace::add(&members.namespace, Rpc::ElectionObserve, call.request().await?)?;
     let _copy = call.reserve_memory(request.len())?;
     let mut failover = Failover { members, no_leader_count: 0 };
     let mut last_leader: Option<KeyValue> = None;
@@ -163,7 +164,11 @@ pub(super) async fn observe(members: &MemberClients, call: &Call) -> Result<(), 
                 // A new stream begins with the current leader, which the client may know already.
                 let LeaderResponse { kv, .. } = decode(response.clone())?;
                 if kv != last_leader {
-                    call.send(&response)?;
+                    call.send(&namespace::strip(
+                        &members.namespace,
+                        Rpc::ElectionObserve,
+                        response,
+                    )?)?;
                     last_leader = kv;
                     has_updates = true;
                 }

@@ -11,8 +11,10 @@
 //! new one, and returns to the shared one when it has caught up. Events are encoded for a client
 //! only as fast as it reads.
 //!
-//! Broadcasts are shared between users. Before a watcher is created, a member confirms that its own
-//! token may read the range.
+//! Only watchers with the same token share a broadcast, so that the member checks each event for
+//! its user. Before a watcher is created, a member confirms that this token may read the range.
+//!
+//! DIFF(etcd): etcd's proxy shares a watch between all users.
 
 mod access_check;
 mod broadcast;
@@ -40,7 +42,7 @@ use super::connection_state::MemoryReservation;
 use super::key_range::KeyRange;
 use super::members::{MemberClients, is_transient};
 use access_check::{AccessChecks, check_access, check_batch};
-use broadcast::{Phase, ReadyQueue};
+use broadcast::{Phase, ReadyQueue, Topic};
 use watcher::Watcher;
 
 pub(super) use ranges::WatchRanges;
@@ -73,7 +75,7 @@ pub(super) async fn serve(
         watch_ranges,
         members,
         call,
-        ready_queue: Rc::new(ReadyQueue::new(call.caller.token.clone())),
+        ready_queue: Rc::new(ReadyQueue::default()),
         watchers: RefCell::default(),
         reservations: RefCell::default(),
         next_id: Cell::new(0),
@@ -212,7 +214,7 @@ impl WatchProxyStream<'_> {
             start_revision => start_revision,
         };
         let subscription = self.watch_ranges.subscribe(
-            &range,
+            &Topic { range, token: self.call.caller.token.clone() },
             self.ready_queue.cursor(watch_id, next_revision),
             header,
         );
@@ -332,7 +334,7 @@ impl WatchProxyStream<'_> {
         let current = check_access(
             self.members,
             &self.call.caller,
-            &KeyRange::new(&broadcast.range.key, &[]),
+            &KeyRange::new(&broadcast.topic.range.key, &[]),
         )
         .await;
         let header = current.unwrap_or_else(|_| broadcast.header.get());

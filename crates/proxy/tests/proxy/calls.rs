@@ -2,6 +2,10 @@
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::service::Rpc;
+use api::v3electionpb::{
+    CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse, ProclaimRequest,
+    ResignRequest,
+};
 use bytes::Bytes;
 use client::relay::{Relay, Retry};
 use client::{Code, EtcdError, Put};
@@ -47,6 +51,50 @@ fn a_namespace_hides_all_other_keys() {
         assert_eq!(watcher.next().await.ok_or("no event")??.events[0].kv.as_ref(), all.first());
         assert_eq!(client.lease_time_to_live(lease, true).await?.keys, ["k"]);
         assert_eq!(client.delete("").prefix().await?.deleted, 1);
+        assert!(client.lease_revoke(lease).await.is_err());
+        assert_eq!(setup.direct_client.delete("other").await?.deleted, 1);
+        client.lease_revoke(lease).await?;
+
+        let relay = Relay::new(&client, None, false);
+        let snapshot =
+            async { relay.download(Rpc::MaintenanceSnapshot, Bytes::new()).await?.next().await };
+        assert!(snapshot.await.is_err_and(|status| status.code == Code::PermissionDenied));
+        Ok(())
+    });
+}
+
+#[test]
+fn locks_and_elections_stay_within_the_namespace() {
+    run(async |setup| {
+        let (_, client) = proxy(&setup.member, &["--namespace=app/"]).await?;
+        let direct = &setup.direct_client;
+        let lease = client.lease_grant(600).await?.id;
+        let foreign = direct.lock("n", lease).await?.key;
+        assert_eq!(client.lock("n", lease).await?.key, foreign);
+        assert_eq!(direct.get("app/n/").prefix().await?.count, 1);
+        client.unlock(foreign.clone()).await?;
+
+        let relay = Relay::new(&client, None, false);
+        let call =
+            async |rpc, request: Vec<u8>| relay.unary(rpc, Retry::IfUnsent, request.into()).await;
+        let query = LeaderRequest { name: "n".into() }.encode_to_vec();
+        assert!(call(Rpc::ElectionLeader, query.clone()).await.is_err());
+        let campaign = CampaignRequest { name: "n".into(), lease, value: "1".into() };
+        let won = call(Rpc::ElectionCampaign, campaign.encode_to_vec()).await?;
+        let leader = CampaignResponse::decode(won)?.leader;
+        assert!(leader.as_ref().is_some_and(|leader| leader.name == "n" && leader.key == foreign));
+        let proclaim = ProclaimRequest { leader: leader.clone(), value: "2".into() };
+        call(Rpc::ElectionProclaim, proclaim.encode_to_vec()).await?;
+        let mut observer = relay.stream(Rpc::ElectionObserve, [Bytes::from(query.clone())]).await?;
+        let observed = observer.next().await?.ok_or("the stream has ended")?;
+        for response in [call(Rpc::ElectionLeader, query).await?, observed] {
+            let kv = LeaderResponse::decode(response)?.kv;
+            assert!(kv.is_some_and(|kv| kv.key == foreign && kv.value == "2"));
+        }
+        call(Rpc::ElectionResign, ResignRequest { leader }.encode_to_vec()).await?;
+
+        let remaining = direct.get("").prefix().await?.kvs;
+        assert!(matches!(&remaining[..], [kv] if kv.key == foreign && kv.version == 1));
         Ok(())
     });
 }

@@ -48,7 +48,7 @@ fn what_one_user_has_read_is_not_shown_to_another() {
 }
 
 #[test]
-fn a_watch_is_shared_only_by_users_who_may_read_it() {
+fn a_watch_is_shared_only_by_watchers_with_the_same_token() {
     run(async |setup| {
         let link = Link::new(&setup.member, true).await?;
         let (address, client) = proxy(&link.address, &[]).await?;
@@ -56,6 +56,7 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
         let open = |token| WatchStream::open(&client, token, watch_of("secret", 0));
         let (mut roots, _) = open(Some(&root)).await?;
         let (mut alices, _) = open(Some(&alice)).await?;
+        let (mut alices_second, _) = open(Some(&alice)).await?;
         for (token, reason) in [
             (Some(&*bob), "permission denied"),
             (None, "name is empty"),
@@ -70,9 +71,10 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
         let admin = with_token(&setup.member, &root).await?;
         admin.put("secret", "1").await?;
         alices.expect([2]).await?;
-        setup.expect_watches(1).await?;
+        alices_second.expect([2]).await?;
+        setup.expect_watches(2).await?;
 
-        // The watch resumes although one of its tokens is no longer valid.
+        // Only the watch whose token is still valid resumes.
         link.set_up(false);
         admin.user_delete("alice").await?;
         admin.put("secret", "2").await?;
@@ -85,6 +87,35 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
             Ok(http_get(&address, "/proxy/health").await?.contains("\"true\""))
         })
         .await
+    });
+}
+
+#[test]
+fn a_watcher_ends_at_its_first_forbidden_event() {
+    run(async |setup| {
+        let (_, client) = proxy(&setup.member, &[]).await?;
+        let open = |token| WatchStream::open(&client, token, watch_of("secret", 0));
+        let (mut anonymous, _) = open(None).await?;
+        setup.direct_client.put("secret", "0").await?;
+        anonymous.expect([2]).await?;
+        let [root, alice, _] = add_users(&client).await?;
+        let admin = with_token(&setup.member, &root).await?;
+        let (mut roots, _) = open(Some(&root)).await?;
+        let (mut alices, _) = open(Some(&alice)).await?;
+        admin.put("secret", "1").await?;
+        alices.expect([3]).await?;
+        admin.user_revoke_role("alice", "alice").await?;
+        admin.put("secret", "2").await?;
+        roots.expect(3..=4).await?;
+        for stream in [&mut anonymous, &mut alices] {
+            let end = stream.next().await?;
+            assert!(end.canceled && end.cancel_reason.ends_with("permission denied"), "{end:?}");
+        }
+
+        admin.user_grant_role("alice", "alice").await?;
+        let (mut alices, _) = open(Some(&alice)).await?;
+        admin.put("secret", "3").await?;
+        alices.expect([5]).await
     });
 }
 

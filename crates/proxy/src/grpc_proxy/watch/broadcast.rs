@@ -12,24 +12,26 @@ use tokio::sync::Notify;
 use super::buffer::EventBuffer;
 use crate::grpc_proxy::key_range::KeyRange;
 
+/// What watchers must have in common to share a broadcast.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Topic {
+    pub(super) range: KeyRange,
+    pub(super) token: Option<Arc<str>>,
+}
+
 /// The watchers of a client's stream that have pending updates.
+#[derive(Default)]
 pub(super) struct ReadyQueue {
-    token: Option<Arc<str>>,
     ids: RefCell<VecDeque<i64>>,
     not_empty: Notify,
 }
 
 impl ReadyQueue {
-    pub(super) fn new(token: Option<Arc<str>>) -> Self {
-        Self { token, ids: RefCell::default(), not_empty: Notify::new() }
-    }
-
     /// Makes the cursor for a watcher of this stream.
     pub(super) fn cursor(self: &Rc<Self>, id: i64, next_revision: i64) -> Rc<Cursor> {
         Rc::new(Cursor {
             id,
             next_revision: Cell::new(next_revision),
-            rejection: OnceCell::new(),
             is_queued: Cell::new(false),
             ready_queue: Rc::clone(self),
         })
@@ -55,18 +57,12 @@ pub(super) struct Cursor {
     pub(super) id: i64,
     /// The client has been sent all events before this revision, and none after.
     pub(super) next_revision: Cell<i64>,
-    /// Why a member has rejected a watch with this watcher's token.
-    pub(super) rejection: OnceCell<String>,
     /// Whether the ID is in the ready queue.
     pub(super) is_queued: Cell<bool>,
     ready_queue: Rc<ReadyQueue>,
 }
 
 impl Cursor {
-    pub(super) fn token(&self) -> &Option<Arc<str>> {
-        &self.ready_queue.token
-    }
-
     /// Wakes the watcher to poll its broadcast.
     pub(super) fn wake(&self) {
         if !self.is_queued.replace(true) {
@@ -88,13 +84,17 @@ pub(super) enum Phase {
     Paused,
     /// It has ended, because the members have no events before this revision.
     Compacted(i64),
+    /// It has ended because of [`WatchBroadcast::rejection`].
+    Rejected,
 }
 
 pub(super) struct WatchBroadcast {
-    pub(super) range: KeyRange,
+    pub(super) topic: Topic,
     pub(super) buffer: RefCell<EventBuffer>,
     pub(super) cursors: RefCell<Slab<Rc<Cursor>>>,
     pub(super) phase: Cell<Phase>,
+    /// Why a member has rejected or cancelled the watch.
+    pub(super) rejection: OnceCell<String>,
     /// Whether no member has a leader. The broadcast then reads from one that has none.
     pub(super) is_leaderless: Cell<bool>,
     /// The last header from a member.
@@ -103,7 +103,7 @@ pub(super) struct WatchBroadcast {
     pub(super) progress_notify_count: Cell<u64>,
     /// The revision that a progress request waits for.
     pub(super) progress_target: Cell<i64>,
-    /// Whether there is an older broadcast of the same range, to which watchers should move.
+    /// Whether there is an older broadcast of the same topic, to which watchers should move.
     pub(super) is_duplicate: Cell<bool>,
     /// Notifies `upstream` that a watcher has subscribed, has caught up, or is waiting for
     /// progress.
@@ -112,16 +112,17 @@ pub(super) struct WatchBroadcast {
 
 impl WatchBroadcast {
     pub(super) fn new(
-        range: KeyRange,
+        topic: Topic,
         buffer: EventBuffer,
         header: ResponseHeader,
         is_duplicate: bool,
     ) -> Self {
         Self {
-            range,
+            topic,
             buffer: RefCell::new(buffer),
             cursors: RefCell::default(),
             phase: Cell::new(Phase::CatchingUp),
+            rejection: OnceCell::new(),
             is_leaderless: Cell::new(false),
             header: Cell::new(header),
             progress_notify_count: Cell::new(0),
@@ -134,7 +135,7 @@ impl WatchBroadcast {
     /// Whether the broadcast has, or will get, all events from this revision on.
     pub(super) fn covers_revision(&self, revision: i64) -> bool {
         self.buffer.borrow().first_revision() <= revision
-            && !matches!(self.phase.get(), Phase::Compacted(_))
+            && !matches!(self.phase.get(), Phase::Compacted(_) | Phase::Rejected)
     }
 
     /// Makes the broadcast find out soon whether there are events up to this revision.

@@ -7,18 +7,17 @@ use std::rc::Rc;
 use api::etcdserverpb::ResponseHeader;
 use tokio::task::{AbortHandle, spawn_local};
 
-use super::broadcast::{Cursor, Phase, WatchBroadcast};
+use super::broadcast::{Cursor, Phase, Topic, WatchBroadcast};
 use super::buffer::EventBuffer;
 use super::upstream::Upstream;
-use crate::grpc_proxy::key_range::KeyRange;
 use crate::grpc_proxy::members::MemberClients;
 use crate::grpc_proxy::metrics::Metrics;
 
 pub(in crate::grpc_proxy) struct WatchRanges {
     members: Rc<MemberClients>,
     metrics: Rc<Metrics>,
-    /// The broadcasts of each range, oldest first.
-    broadcasts: RefCell<HashMap<KeyRange, Vec<RunningBroadcast>>>,
+    /// The broadcasts of each topic, oldest first.
+    broadcasts: RefCell<HashMap<Topic, Vec<RunningBroadcast>>>,
     buffered_bytes: Rc<Cell<usize>>,
 }
 
@@ -50,12 +49,12 @@ impl WatchRanges {
     /// Attaches a cursor to the most advanced broadcast that covers it, or to a new one.
     pub(super) fn subscribe(
         self: &Rc<Self>,
-        range: &KeyRange,
+        topic: &Topic,
         cursor: Rc<Cursor>,
         header: ResponseHeader,
     ) -> Subscription {
-        let mut by_range = self.broadcasts.borrow_mut();
-        let broadcasts = by_range.entry(range.clone()).or_default();
+        let mut by_topic = self.broadcasts.borrow_mut();
+        let broadcasts = by_topic.entry(topic.clone()).or_default();
         let next_revision = cursor.next_revision.get();
         let usable = broadcasts
             .iter()
@@ -67,7 +66,7 @@ impl WatchRanges {
             .unwrap_or_else(|| {
                 let buffer = EventBuffer::new(next_revision, Rc::clone(&self.buffered_bytes));
                 let broadcast = Rc::new(WatchBroadcast::new(
-                    range.clone(),
+                    topic.clone(),
                     buffer,
                     header,
                     !broadcasts.is_empty(),
@@ -84,14 +83,14 @@ impl WatchRanges {
     }
 
     fn close(&self, broadcast: &Rc<WatchBroadcast>) {
-        let mut by_range = self.broadcasts.borrow_mut();
-        let Some(broadcasts) = by_range.get_mut(&broadcast.range) else { return };
+        let mut by_topic = self.broadcasts.borrow_mut();
+        let Some(broadcasts) = by_topic.get_mut(&broadcast.topic) else { return };
         broadcasts
             .extract_if(.., |running| Rc::ptr_eq(&running.broadcast, broadcast))
             .for_each(|running| running.upstream.abort());
         match broadcasts.first() {
             Some(oldest) => oldest.broadcast.is_duplicate.set(false),
-            None => drop(by_range.remove(&broadcast.range)),
+            None => drop(by_topic.remove(&broadcast.topic)),
         }
     }
 }
@@ -127,13 +126,13 @@ impl Subscription {
     pub(super) fn resubscribe(&mut self) {
         let cursor = Rc::clone(&self.cursor);
         self.replace(self.watch_ranges.subscribe(
-            &self.broadcast.range,
+            &self.broadcast.topic,
             cursor,
             self.broadcast.header.get(),
         ));
     }
 
-    /// Moves to an older broadcast if possible, so that all watchers of a range converge on one
+    /// Moves to an older broadcast if possible, so that all watchers of a topic converge on one
     /// broadcast.
     pub(super) fn coalesce(&mut self) {
         if self.broadcast.is_duplicate.get()
@@ -150,10 +149,10 @@ impl Subscription {
     }
 
     fn older_broadcast(&self) -> Option<Rc<WatchBroadcast>> {
-        let by_range = self.watch_ranges.broadcasts.borrow();
+        let by_topic = self.watch_ranges.broadcasts.borrow();
         let next_revision = self.cursor.next_revision.get();
         let broadcasts =
-            by_range.get(&self.broadcast.range)?.iter().map(|running| &running.broadcast);
+            by_topic.get(&self.broadcast.topic)?.iter().map(|running| &running.broadcast);
         let older = broadcasts.take_while(|broadcast| !Rc::ptr_eq(broadcast, &self.broadcast));
         // A broadcast that has not yet noticed a new leader would end the watchers that require
         // one.

@@ -84,7 +84,10 @@ impl Upstream {
     pub(super) async fn run(mut self) {
         loop {
             self.wait_for_capacity().await;
-            let caller = self.pick_caller().await;
+            let caller = Caller {
+                token: self.broadcast.topic.token.clone(),
+                requires_leader: !self.broadcast.is_leaderless.get(),
+            };
             let end = tokio::select! {
                 end = self.watch(&caller) => end,
                 () = self.wait_for_better_member(&caller), if !caller.requires_leader => Ok(WatchEnd::BetterMember),
@@ -98,9 +101,9 @@ impl Upstream {
                 Ok(WatchEnd::Compacted(revision)) => {
                     return self.set_phase(Phase::Compacted(revision));
                 }
-                Ok(WatchEnd::Rejected(reason)) => self.reject_watchers(&caller, &reason),
+                Ok(WatchEnd::Rejected(reason)) => return self.reject(reason),
                 Err(status) if self.resumes_after(&status) => self.back_off(status).await,
-                Err(status) => self.reject_watchers(&caller, &status.to_string()),
+                Err(status) => return self.reject(status.to_string()),
             }
         }
     }
@@ -138,7 +141,7 @@ impl Upstream {
         let broadcast = &self.broadcast;
         while broadcast.is_leaderless.get() {
             sleep(LEADER_POLL_INTERVAL).await;
-            if has_leader(&self.members, caller, &broadcast.range.key).await {
+            if has_leader(&self.members, caller, &broadcast.topic.range.key).await {
                 broadcast.is_leaderless.set(false);
             }
             let is_behind = broadcast.header.get().revision < self.members.revision.get();
@@ -152,8 +155,8 @@ impl Upstream {
     /// starts in the future.
     fn create_request(&self) -> Bytes {
         request(RequestUnion::CreateRequest(WatchCreateRequest {
-            key: self.broadcast.range.key.clone(),
-            range_end: self.broadcast.range.end.clone(),
+            key: self.broadcast.topic.range.key.clone(),
+            range_end: self.broadcast.topic.range.end.clone(),
             start_revision: self.compact_revision_hint.max(self.next_revision() - 1),
             progress_notify: true,
             prev_kv: true,
@@ -205,31 +208,10 @@ impl Upstream {
         None
     }
 
-    /// Takes the token of a watcher that no member has rejected.
-    async fn pick_caller(&self) -> Caller {
-        loop {
-            if let Some((_, cursor)) = self
-                .broadcast
-                .cursors
-                .borrow()
-                .iter()
-                .rfind(|(_, candidate)| candidate.rejection.get().is_none())
-            {
-                let requires_leader = !self.broadcast.is_leaderless.get();
-                return Caller { token: cursor.token().clone(), requires_leader };
-            }
-            self.broadcast.upstream_wakeup.notified().await;
-        }
-    }
-
-    /// Cancels the watchers that have this token. The others continue with theirs.
-    fn reject_watchers(&self, caller: &Caller, reason: &str) {
-        for (_, cursor) in &*self.broadcast.cursors.borrow() {
-            if *cursor.token() == caller.token {
-                cursor.rejection.get_or_init(|| reason.to_owned());
-                cursor.wake();
-            }
-        }
+    /// Ends the broadcast. Its watchers still get the events that it has.
+    fn reject(&self, reason: String) {
+        self.broadcast.rejection.get_or_init(|| reason);
+        self.set_phase(Phase::Rejected);
     }
 
     /// As etcd's client does, a broadcast also resumes after `Internal`, the status of a stream

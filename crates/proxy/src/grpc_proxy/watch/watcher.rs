@@ -77,9 +77,6 @@ impl Watcher {
         revision_max: i64,
     ) -> Result<Option<WatchResponse>, Status> {
         self.cursor().is_queued.set(false);
-        if let Some(reason) = self.cursor().rejection.get() {
-            return self.on_rejection(reason).map(Some);
-        }
         if self.cursor().next_revision.get() < self.broadcast().buffer.borrow().first_revision() {
             self.subscription.resubscribe();
         }
@@ -93,6 +90,7 @@ impl Watcher {
                 return Ok(Some(WatchResponse { compact_revision, ..self.canceled() }));
             }
             Phase::Compacted(_) => self.subscription.resubscribe(),
+            Phase::Rejected => return self.on_rejection().map(Some),
             _ if self.broadcast().is_leaderless.get() && call.caller.requires_leader => {
                 return Err(Error::NoLeader.into());
             }
@@ -204,12 +202,13 @@ impl Watcher {
         Ok(())
     }
 
-    fn on_rejection(&self, reason: &str) -> Result<WatchResponse, Status> {
+    fn on_rejection(&self) -> Result<WatchResponse, Status> {
+        let reason = self.broadcast().rejection.get().cloned().unwrap_or_default();
         let token_errors = [Error::InvalidAuthToken, Error::AuthOldRevision, Error::UserEmpty];
         if token_errors.iter().any(|error| reason.ends_with(error.message())) {
             return Err(TOKEN_EXPIRED);
         }
-        Ok(WatchResponse { cancel_reason: reason.to_owned(), ..self.canceled() })
+        Ok(WatchResponse { cancel_reason: reason, ..self.canceled() })
     }
 }
 
