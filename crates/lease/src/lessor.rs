@@ -207,10 +207,15 @@ impl Lessor {
         persist: bool,
     ) {
         let Some(lease) = self.table().get(id) else { return };
+        let ends_term_checkpoint = lease.remaining_ttl < 0 && remaining_ttl >= 0;
         let lease = Lease { remaining_ttl, ..lease };
         self.reader.0.write().leases.insert(id, lease);
         if persist {
             save(id, lease, backend);
+        } else if ends_term_checkpoint {
+            // One that was stored before a downgrade must not come back at a restart. Otherwise
+            // this repeats the record of the grant.
+            save(id, Lease { remaining_ttl: 0, ..lease }, backend);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::{Lease, Table};
+use crate::{Lease, Succession, Table};
 
 /// How often the remaining TTL of longer leases is checkpointed, if the feature gate
 /// `LeaseCheckpoint` is on, as in etcd.
@@ -30,11 +30,23 @@ struct Deadline {
     id: i64,
 }
 
+/// What a timer counts from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    /// A former leader's term checkpoint. Nobody can have renewed the lease since.
+    Checkpoint,
+    /// The election or the grant.
+    Unrenewed,
+    /// A keep-alive in this term.
+    KeepAlive,
+}
+
 /// The expiry timer of one lease.
 #[derive(Debug)]
 struct Timer {
     /// The lease, as the primary has last seen it.
     lease: Lease,
+    start: Start,
     expiry: Duration,
     /// Its place in [`Primary::expiry_queue`]. A keep-alive leaves it there, so this may be before
     /// `expiry`.
@@ -60,6 +72,7 @@ fn replicated_ttl(lease: Lease) -> i64 {
 #[derive(Debug)]
 pub struct Primary {
     has_checkpoints: bool,
+    succession: Succession,
     elected_at: Duration,
     timers: BTreeMap<i64, Timer>,
     /// When to check each lease. Invariant: holds exactly the `wake_at` of all timers.
@@ -73,9 +86,15 @@ pub struct Primary {
 impl Primary {
     /// Starts the timers at `now`, with each lease's remaining TTL according to the Raft log.
     #[must_use]
-    pub fn new(table: &Table, has_checkpoints: bool, now: Duration) -> Self {
+    pub fn new(
+        table: &Table,
+        has_checkpoints: bool,
+        succession: Succession,
+        now: Duration,
+    ) -> Self {
         let mut primary = Self {
             has_checkpoints,
+            succession,
             elected_at: now,
             timers: BTreeMap::new(),
             expiry_queue: BTreeSet::new(),
@@ -83,14 +102,25 @@ impl Primary {
             expiry_detected_at: None,
         };
         for (&id, &lease) in &table.leases {
-            primary.start_timer(id, lease, now, FIRST_CHECKPOINT_AFTER);
+            let checkpoint_after = if primary.has_etcd_checkpoints(lease) {
+                Some(FIRST_CHECKPOINT_AFTER)
+            } else {
+                succession.checkpoint_interval
+            };
+            primary.start_timer(id, lease, now, checkpoint_after);
         }
         primary
     }
 
-    /// Extends all leases as if their timers had started at `from`. No lease is shortened.
+    /// Whether a lease gets etcd's checkpoints instead of term checkpoints.
+    fn has_etcd_checkpoints(&self, lease: Lease) -> bool {
+        self.has_checkpoints && lease.ttl > CHECKPOINT_INTERVAL.as_secs().cast_signed()
+    }
+
+    /// Extends the leases that a former leader may have renewed, as if their timers had started at
+    /// `from`. No lease is shortened.
     pub fn extend(&mut self, from: Duration) {
-        for timer in self.timers.values_mut() {
+        for timer in self.timers.values_mut().filter(|timer| timer.start != Start::Checkpoint) {
             timer.extend(replicated_ttl(timer.lease), from);
         }
     }
@@ -101,9 +131,14 @@ impl Primary {
         let lease = table.get(id);
         if let (Some(lease), Some(timer)) = (lease, self.timers.get_mut(&id))
             && lease.generation == timer.lease.generation
+            && (timer.start == Start::KeepAlive
+                || self.succession.inherited(lease.remaining_ttl).is_none())
         {
             // The former leader has cleared a checkpoint for a keep-alive.
-            if replicated_ttl(lease) > replicated_ttl(timer.lease) {
+            if timer.start == Start::Checkpoint && !self.succession.is_own(lease.remaining_ttl) {
+                timer.start = Start::Unrenewed;
+                timer.extend(replicated_ttl(lease), now);
+            } else if replicated_ttl(lease) > replicated_ttl(timer.lease) {
                 timer.extend(replicated_ttl(lease), now);
             }
             timer.lease = lease;
@@ -116,18 +151,36 @@ impl Primary {
             }
         }
         if let Some(lease) = lease {
-            self.start_timer(id, lease, now, CHECKPOINT_INTERVAL);
+            let checkpoint_after = self.has_etcd_checkpoints(lease).then_some(CHECKPOINT_INTERVAL);
+            self.start_timer(id, lease, now, checkpoint_after);
         }
     }
 
-    fn start_timer(&mut self, id: i64, lease: Lease, now: Duration, checkpoint_after: Duration) {
-        let is_long = lease.ttl > CHECKPOINT_INTERVAL.as_secs().cast_signed();
-        let checkpoint_at = (self.has_checkpoints && is_long).then(|| now + checkpoint_after);
-        let mut timer = Timer { lease, expiry: now, wake_at: now, checkpoint_at };
-        timer.extend(replicated_ttl(lease), now);
+    fn start_timer(
+        &mut self,
+        id: i64,
+        lease: Lease,
+        now: Duration,
+        checkpoint_after: Option<Duration>,
+    ) {
+        let start = Start::Unrenewed;
+        let mut timer = Timer { lease, start, expiry: now, wake_at: now, checkpoint_at: None };
+        if let Some(remaining) = self.succession.inherited(lease.remaining_ttl) {
+            timer.start = Start::Checkpoint;
+            timer.expiry = self.elected_at + remaining;
+        } else {
+            timer.extend(replicated_ttl(lease), now);
+        }
         timer.wake_at = timer.expiry;
+        // A term checkpoint is replaced at once, because the next leader may know only this term.
+        timer.checkpoint_at = if lease.remaining_ttl < 0 {
+            Some(self.elected_at)
+        } else {
+            let ttl = Duration::from_secs(lease.ttl.max(0).cast_unsigned());
+            checkpoint_after.filter(|after| *after < ttl).map(|after| now + after)
+        };
         self.expiry_queue.insert(Deadline { at: timer.wake_at, id });
-        self.checkpoint_queue.extend(checkpoint_at.map(|at| Deadline { at, id }));
+        self.checkpoint_queue.extend(timer.checkpoint_at.map(|at| Deadline { at, id }));
         self.timers.insert(id, timer);
     }
 
@@ -147,6 +200,7 @@ impl Primary {
     /// Resets a lease to its full TTL, if it exists.
     pub fn renew(&mut self, id: i64, now: Duration) {
         if let Some(timer) = self.timers.get_mut(&id) {
+            timer.start = Start::KeepAlive;
             timer.extend(timer.lease.ttl, now);
         }
     }
@@ -177,15 +231,19 @@ impl Primary {
         });
     }
 
-    /// When [`Primary::take_expired`] or [`Primary::take_checkpoints`] should next be called.
+    /// When [`Primary::take_expired`] should next be called.
     #[must_use]
-    pub fn next_due(&self) -> Option<Duration> {
-        let earliest = |queue: &BTreeSet<Deadline>| queue.first().map(|deadline| deadline.at);
-        let next_expiry = match self.expiry_detected_at {
+    pub fn next_expiry(&self) -> Option<Duration> {
+        match self.expiry_detected_at {
             Some(detected_at) => Some(detected_at + EXPIRY_GRACE_PERIOD),
-            None => earliest(&self.expiry_queue),
-        };
-        next_expiry.into_iter().chain(earliest(&self.checkpoint_queue)).min()
+            None => self.expiry_queue.first().map(|deadline| deadline.at),
+        }
+    }
+
+    /// When [`Primary::take_checkpoints`] should next be called.
+    #[must_use]
+    pub fn next_checkpoint(&self) -> Option<Duration> {
+        self.checkpoint_queue.first().map(|deadline| deadline.at)
     }
 
     /// The next expired leases to revoke together. A lease that is neither revoked nor renewed is
@@ -222,22 +280,40 @@ impl Primary {
         expired
     }
 
-    /// The next checkpoints that are due and fit into one proposal, as lease ID and remaining
-    /// seconds.
-    pub fn take_checkpoints(&mut self, now: Duration) -> Vec<(i64, i64)> {
+    /// The next checkpoints that are due and fit into one proposal, as lease ID and remaining TTL.
+    /// [`Primary::extend`] may still add up to `pending_extension`.
+    pub fn take_checkpoints(
+        &mut self,
+        pending_extension: Duration,
+        now: Duration,
+    ) -> Vec<(i64, i64)> {
         let mut checkpoints = Vec::new();
+        let led_for = now - self.elected_at;
         while checkpoints.len() < CHECKPOINT_BATCH_MAX
             && let Some(id) = take_due(&mut self.checkpoint_queue, now)
         {
+            let Timer { lease, start, expiry, .. } = self.timers[&id];
+            let mut remaining = expiry.saturating_sub(now);
+            let (remaining_ttl, interval) = if self.has_etcd_checkpoints(lease) {
+                let seconds = remaining.as_nanos().div_ceil(1_000_000_000) as i64;
+                let is_shorter = (1..replicated_ttl(lease)).contains(&seconds);
+                let interval = led_for.clamp(FIRST_CHECKPOINT_AFTER, CHECKPOINT_INTERVAL);
+                (is_shorter.then_some(seconds), Some(interval))
+            } else if start == Start::KeepAlive {
+                // Its next keep-alive would have to clear the checkpoint.
+                (None, None)
+            } else {
+                if start == Start::Unrenewed {
+                    remaining += pending_extension;
+                }
+                // The intervals grow, so a term that turns out to be long costs few checkpoints.
+                let interval = self.succession.checkpoint_interval.map(|min| min.max(led_for / 2));
+                (self.succession.encode(remaining), interval.filter(|_| !remaining.is_zero()))
+            };
+            checkpoints.extend(remaining_ttl.map(|remaining_ttl| (id, remaining_ttl)));
             let timer = self.timers.get_mut(&id).expect("a lease in the queue is there");
-            let next_checkpoint_at = now + CHECKPOINT_INTERVAL.min(now - self.elected_at);
-            timer.checkpoint_at = Some(next_checkpoint_at);
-            self.checkpoint_queue.insert(Deadline { at: next_checkpoint_at, id });
-            let time_to_expiry = timer.expiry.saturating_sub(now);
-            let remaining_ttl = time_to_expiry.as_nanos().div_ceil(1_000_000_000) as i64;
-            if (1..replicated_ttl(timer.lease)).contains(&remaining_ttl) {
-                checkpoints.push((id, remaining_ttl));
-            }
+            timer.checkpoint_at = interval.map(|interval| now + interval);
+            self.checkpoint_queue.extend(timer.checkpoint_at.map(|at| Deadline { at, id }));
         }
         checkpoints
     }

@@ -11,7 +11,8 @@ use parking_lot::RwLock;
 pub struct Lease {
     /// The granted TTL in seconds.
     pub ttl: i64,
-    /// The remaining TTL at the last checkpoint; 0 means the whole TTL.
+    /// The remaining TTL at the last checkpoint; 0 means the whole TTL. A negative value is a term
+    /// checkpoint, which only the primary interprets.
     pub remaining_ttl: i64,
     /// Distinguishes the lease from an earlier one with its ID. It counts the grants since the
     /// table was read from the database.

@@ -9,6 +9,7 @@
 //! Raft log and apply, and never pile up there.
 
 mod confirmations;
+mod terms;
 mod unapplied;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -18,13 +19,15 @@ use api::etcdserverpb::LeaseCheckpoint;
 use apply::{LeaseRequests, LeasesDue};
 use bytes::Bytes;
 use known_bugs::known_bug;
-use lease::Primary;
+use lease::{Primary, Succession};
 use raft::Entry;
 
 use self::confirmations::LeadershipConfirmations;
 use self::unapplied::{LeaseEntry, UnappliedLeaseEntries};
 use crate::Options;
 use crate::message::{LeaseRequest, LeaseResponse};
+
+pub(crate) use self::terms::Terms;
 
 /// The type of a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +76,7 @@ pub(crate) struct Leases {
     confirmed: Vec<PendingRequest>,
     /// Those that wait for apply, or for the end of a batch.
     waiting_requests: VecDeque<PendingRequest>,
-    /// The highest index that one of them has awaited.
+    /// The highest index that one of them, or a checkpoint, has awaited.
     awaited_index: u64,
     /// Whether something has happened that they may wait for.
     should_retry_waiting: bool,
@@ -84,6 +87,9 @@ pub(crate) struct Leases {
     /// The leases that the current batch checkpoints, or has proposed to revoke. Their keep-alives
     /// wait for its end.
     leases_in_batch: BTreeSet<i64>,
+    /// Whether an entry about one of them was applied before the batch was proposed. Its
+    /// checkpoints are then dropped, and the keep-alives that wait for them are retried.
+    is_batch_outdated: bool,
     /// The leases whose keep-alive needs their checkpoint cleared in the next batch.
     checkpoints_to_clear: BTreeSet<i64>,
     /// The last index of the log at the election.
@@ -93,6 +99,7 @@ pub(crate) struct Leases {
     /// Whether the first extension is not over yet.
     is_in_first_extension: bool,
     tick: Duration,
+    election_timeout: Duration,
     /// The minimum number of ticks left in the first extension, regardless of the clock. A former
     /// leader relies on them.
     extension_ticks: u32,
@@ -108,17 +115,20 @@ impl Leases {
     /// `gets_ticks` says whether ticks come without a pause.
     pub(crate) fn new(
         options: &Options,
-        term: u64,
+        succession: Succession,
         applied: u64,
         unapplied: &[Entry],
         gets_ticks: bool,
         now: Duration,
     ) -> Self {
+        let term = succession.term;
+        let inherited_index = applied + unapplied.len() as u64;
         let election_timeout = options.tick * options.election_ticks;
         // Clients could not renew their leases while there was no leader, and the former one may
         // still acknowledge keep-alives.
         let extended_until = now + election_timeout;
-        let mut primary = Primary::new(&options.leases.table(), options.lease_checkpoint, now);
+        let mut primary =
+            Primary::new(&options.leases.table(), options.lease_checkpoint, succession, now);
         primary.extend(extended_until);
         let mut leases = Self {
             term,
@@ -136,15 +146,20 @@ impl Leases {
             timeout: options.tick * options.change_ticks,
             batch: BatchState::Idle,
             leases_in_batch: BTreeSet::new(),
+            is_batch_outdated: false,
             checkpoints_to_clear: BTreeSet::new(),
-            inherited_index: applied + unapplied.len() as u64,
+            inherited_index,
             extended_until,
             is_in_first_extension: true,
             tick: options.tick,
+            election_timeout,
             extension_ticks: if gets_ticks { options.election_ticks } else { 0 },
             has_ticked: false,
             next_due_at: Some(now),
         };
+        if leases.primary.next_checkpoint().is_some() {
+            leases.awaited_index = inherited_index;
+        }
         leases.handle_appended(unapplied);
         leases
     }
@@ -186,11 +201,18 @@ impl Leases {
     /// Works out [`Leases::next_due`], as the last of the steps that begin with
     /// [`Leases::advance`].
     pub(crate) fn schedule(&mut self) {
-        let next_batch_at =
-            if matches!(self.batch, BatchState::Idle) { self.primary.next_due() } else { None };
+        let next_checkpoint = self.primary.next_checkpoint().filter(|_| self.may_checkpoint());
+        let next_batch_at = self.primary.next_expiry().into_iter().chain(next_checkpoint).min();
+        let next_batch_at = next_batch_at.filter(|_| matches!(self.batch, BatchState::Idle));
         let extension_end =
             if self.is_in_first_extension { Some(self.extended_until) } else { None };
         self.next_due_at = next_batch_at.into_iter().chain(extension_end).min();
+    }
+
+    /// Whether the primary has seen all checkpoints that the former leader has cleared for
+    /// keep-alives.
+    fn may_checkpoint(&self) -> bool {
+        self.applied_index >= self.inherited_index
     }
 
     /// Whether there is work at this time and applied index.
@@ -199,6 +221,7 @@ impl Leases {
         (applied > self.applied_index && self.awaits_applied())
             || !self.new_requests.is_empty()
             || self.has_ticked
+            || (self.is_batch_outdated && matches!(self.batch, BatchState::Idle))
             || self
                 .unconfirmed
                 .front()
@@ -239,6 +262,8 @@ impl Leases {
         while let Some(LeaseEntry { index, lease_id }) = self.unapplied.take_applied(applied) {
             let from = if index <= self.inherited_index { self.extended_until } else { now };
             self.primary.follow(lease_id, &self.table.table(), from.max(now));
+            self.is_batch_outdated |= !matches!(self.batch, BatchState::Proposed(_))
+                && self.leases_in_batch.contains(&lease_id);
         }
         if matches!(self.batch, BatchState::Proposed(index) if index <= applied) {
             self.end_batch();
@@ -370,7 +395,7 @@ impl Leases {
             return None;
         }
         // The next leader would shorten the lease to its checkpoint.
-        if lease.remaining_ttl > 0 {
+        if lease.remaining_ttl != 0 {
             self.checkpoints_to_clear.insert(id);
             return None;
         }
@@ -384,12 +409,12 @@ impl Leases {
         if !matches!(self.batch, BatchState::Idle) {
             return None;
         }
+        self.is_batch_outdated = false;
         let expired = self.primary.take_expired(&self.table.table(), now);
-        let mut checkpoints = self.primary.take_checkpoints(now);
-        // The primary may not have seen yet that the former leader has cleared a checkpoint for a
-        // keep-alive.
-        if self.applied_index < self.inherited_index {
-            checkpoints.clear();
+        let mut checkpoints = Vec::new();
+        if self.may_checkpoint() {
+            let pending_extension = self.election_timeout * u32::from(self.is_in_first_extension);
+            checkpoints = self.primary.take_checkpoints(pending_extension, now);
         }
         checkpoints
             .extend(std::mem::take(&mut self.checkpoints_to_clear).into_iter().map(|id| (id, 0)));
@@ -411,12 +436,17 @@ impl Leases {
     }
 
     /// The entries of the batch, to be appended after `last_index`. Revocations are left out if
-    /// their lease has been renewed or replaced while apply had them.
+    /// their lease has been renewed or replaced while apply had them. So are the checkpoints if one
+    /// could meet a new lease with the same ID.
     pub(crate) fn take_entries(&mut self, last_index: u64, now: Duration) -> Option<Vec<Entry>> {
         let BatchState::Encoded(requests) = &mut self.batch else { return None };
         let LeaseRequests { mut revocations, checkpoints, .. } = std::mem::take(requests);
         revocations
             .retain(|&(id, _)| self.primary.is_expired(id, now) && !self.unapplied.may_extend(id));
+        let checkpoints = checkpoints.filter(|_| {
+            !self.is_batch_outdated
+                && !self.leases_in_batch.iter().any(|id| self.unapplied.may_extend(*id))
+        });
         self.leases_in_batch.extend(revocations.iter().map(|(id, _)| *id));
         let data = revocations.into_iter().map(|(_, data)| data).chain(checkpoints);
         let entries: Vec<Entry> = data.map(|data| Entry { data, ..Entry::default() }).collect();

@@ -29,7 +29,7 @@ use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
 use crate::held_appends::HeldAppends;
 use crate::identity::IdentityCheck;
-use crate::leases::Leases;
+use crate::leases::{Leases, Terms};
 use crate::links::Links;
 use crate::log_cache::LogCache;
 use crate::message::{ConfProposal, Effect, Event, Proposal};
@@ -79,6 +79,7 @@ pub struct Replica {
     reads: Reads,
     /// Set while this member leads.
     leases: Option<Box<Leases>>,
+    terms: Terms,
     wal_writes: PendingWalWrites,
     /// Set with [`Options::log_bytes`].
     backlog: Option<Backlog>,
@@ -326,7 +327,7 @@ impl Replica {
         }
     }
 
-    /// Passes on what a peer's message says about who should lead.
+    /// Passes on what a peer's message says about who leads, or should lead.
     fn record_contact(&mut self, message: &Message) {
         let Message { from, term, .. } = *message;
         let is_current = || term == self.node.basic_status().hard_state.term;
@@ -336,7 +337,14 @@ impl Replica {
                 self.placement.record_priority(from, message.reject_hint);
             }
             MessageType::TimeoutNow if is_current() => self.placement.record_transfer(from, term),
-            MessageType::Heartbeat if term >= self.leadership.term => self.record_heartbeat(from),
+            MessageType::Heartbeat if term >= self.leadership.term => {
+                self.record_heartbeat(from);
+                if leadership::is_marked(message) {
+                    self.terms.trust(term);
+                }
+            }
+            MessageType::Vote if leadership::is_marked(message) => self.record_vote(term, from),
+            MessageType::VoteResp if !message.reject => self.record_vote(term, from),
             _ => {}
         }
     }
@@ -353,6 +361,9 @@ impl Replica {
         );
         self.forwarded.tick();
         self.held_appends.tick();
+        if self.leadership.leader.is_some() {
+            self.terms.tick();
+        }
         if let Some(leases) = &mut self.leases {
             leases.tick();
         }
@@ -493,8 +504,12 @@ impl Replica {
                     ..message
                 }));
             }
-            _ if matches!(message.msg_type, MessageType::PreVote | MessageType::Vote) => {
-                out.push(Effect::Send(leadership::mark_vote_request(message)));
+            _ if message.msg_type == MessageType::Vote => {
+                self.record_vote(message.term, self.options.id);
+                out.push(Effect::Send(leadership::mark(message)));
+            }
+            _ if matches!(message.msg_type, MessageType::PreVote | MessageType::Heartbeat) => {
+                out.push(Effect::Send(leadership::mark(message)));
             }
             _ => out.push(Effect::Send(message)),
         }

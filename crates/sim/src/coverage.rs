@@ -84,7 +84,7 @@ pub fn missing_events(
             &housekeeping::EVENTS,
             &catch_up::EVENTS,
             &bottlenecks::EVENTS,
-            &[fault_pairs::EVENT],
+            &[fault_pairs::EVENT, crate::leader_changes::EVENT],
             &crate::tears::EVENTS,
         ]
         .concat(),

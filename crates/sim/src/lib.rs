@@ -32,6 +32,7 @@ pub mod features;
 pub mod healing;
 pub mod housekeeping;
 mod identity;
+pub mod leader_changes;
 pub mod mask;
 pub mod membership;
 pub mod nemesis;

@@ -146,6 +146,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if crate::housekeeping::has_scenario(seed) && report.violations.is_empty() {
         report.append_with_counts(crate::housekeeping::run(seed, options));
     }
+    if crate::leader_changes::has_scenario(seed) && report.violations.is_empty() {
+        report.append_with_counts(crate::leader_changes::run(seed, options));
+    }
     if let Some(scenario) = crate::catch_up::Scenario::of_seed(seed)
         && report.violations.is_empty()
     {
@@ -512,7 +515,7 @@ impl World {
     }
 
     /// Checks that no lease has expired early.
-    fn check_leases(&mut self) {
+    pub(crate) fn check_leases(&mut self) {
         let drift = if self.plan.has(Fault::Drift) { CLOCK_DRIFT } else { 0 };
         let min_clock_rate = 1_000_000 - 2 * self.plan.max_clock_drift.max(drift);
         let mut violations = Vec::new();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use backend::Backend;
-use lease::{Error, Lessor, Primary};
+use lease::{Error, Lessor, Primary, Succession};
 use proptest::prelude::{Just, Strategy, any, prop, prop_oneof, proptest};
 
 use crate::{backend, restore};
@@ -119,7 +119,7 @@ impl Harness {
     }
 
     fn checkpoint(&mut self, now: Duration) {
-        for (id, remaining) in self.primary.take_checkpoints(now) {
+        for (id, remaining) in self.primary.take_checkpoints(Duration::ZERO, now) {
             let lease = self.model.get_mut(&id).expect("a lease that is there");
             assert_eq!(
                 remaining.cast_unsigned(),
@@ -132,7 +132,7 @@ impl Harness {
     }
 
     fn promote(&mut self, extension: Duration) {
-        self.primary = Primary::new(&self.lessor.table(), true, self.now);
+        self.primary = Primary::new(&self.lessor.table(), true, Succession::default(), self.now);
         self.primary.extend(self.now + extension);
         self.model.values_mut().for_each(|lease| lease.start_timer(self.now + extension));
     }
@@ -142,7 +142,7 @@ impl Harness {
         let found_at = self.now + time;
         self.checkpoint(found_at);
         let is_due = |lease: &Lease| lease.expiry.max(lease.retry_at) <= found_at;
-        let is_in_grace = self.primary.next_due().is_some_and(|due| due <= found_at);
+        let is_in_grace = self.primary.next_expiry().is_some_and(|due| due <= found_at);
         assert_eq!(self.primary.take_expired(&self.lessor.table(), found_at), [0; 0]);
         self.now = found_at + Duration::from_millis(100);
         let mut expected = Vec::new();
@@ -184,7 +184,7 @@ proptest! {
         let lessor = restore(&backend);
         let reader = lessor.reader();
         let now = Duration::from_secs(1);
-        let primary = Primary::new(&reader.table(), true, now);
+        let primary = Primary::new(&reader.table(), true, Succession::default(), now);
         let mut run = Harness { backend, lessor, primary, model: BTreeMap::new(), now };
         for call in calls {
             run.call(call);

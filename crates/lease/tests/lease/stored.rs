@@ -32,6 +32,18 @@ fn bytes_of_etcd() {
     assert_eq!(records(&backend), [(key, record), (negative_key, negative)]);
 }
 
+#[test]
+fn a_term_checkpoint_that_is_cleared_after_a_downgrade_does_not_come_back() {
+    let mut backend = crate::backend();
+    let mut lessor = crate::restore(&backend);
+    lessor.grant(&mut backend, 1, 60).expect("granted");
+    let granted = records(&backend);
+    lessor.apply_checkpoint(&mut backend, 1, -5, true);
+    assert_ne!(records(&backend), granted);
+    lessor.apply_checkpoint(&mut backend, 1, 0, false);
+    assert_eq!(records(&backend), granted);
+}
+
 fn restore_row(record: &[u8]) -> Result<Lessor, RestoreError> {
     let mut backend = crate::backend();
     backend.put(Bucket::Lease, &[0; 8], record.to_vec().into());

@@ -11,12 +11,17 @@ use crate::message::{Effect, ReadDelay};
 /// When the leader is gone, each voter in turn tries to become leader for this number of ticks.
 const CANDIDACY_TICKS: u32 = 2;
 
-/// The `reject_hint` in the vote requests of a candidate that will wait out a former leader before
-/// it expires leases. etcd ignores it.
-const WAITS_FOR_OLD_LEASES: u64 = 1;
+/// The `reject_hint` in vote requests and heartbeats, which etcd ignores. It says that the sender,
+/// as a leader, waits out a former one before it expires leases, and clears a lease's term
+/// checkpoint before it acknowledges a keep-alive.
+const KEEPS_LEASES_SAFE: u64 = 2;
 
-pub(super) fn mark_vote_request(request: Message) -> Message {
-    Message { reject_hint: WAITS_FOR_OLD_LEASES, ..request }
+pub(super) fn mark(message: Message) -> Message {
+    Message { reject_hint: KEEPS_LEASES_SAFE, ..message }
+}
+
+pub(super) fn is_marked(message: &Message) -> bool {
+    message.reject_hint == KEEPS_LEASES_SAFE
 }
 
 /// Whether a message is a vote request that must wait for an election timeout after the leader has
@@ -27,7 +32,7 @@ pub(super) fn mark_vote_request(request: Message) -> Message {
 /// which has a context, never waits.
 pub(super) fn is_premature_vote(message: &Message) -> bool {
     matches!(message.msg_type, MessageType::PreVote | MessageType::Vote)
-        && message.reject_hint != WAITS_FOR_OLD_LEASES
+        && !is_marked(message)
         && message.context.is_empty()
 }
 
@@ -155,6 +160,12 @@ impl Replica {
             return;
         }
         self.leadership = leadership;
+        if leader == self.options.id {
+            self.terms.trust(term);
+        }
+        if let Some(leader) = known_leader {
+            self.terms.record_leader(term, leader);
+        }
         self.first_apply_ticks = self.options.election_ticks;
         if leadership.leader.is_some() && self.reads.are_waiting() {
             out.push(Effect::ReadDelayed(ReadDelay::LeaderChanged));

@@ -39,10 +39,18 @@ impl Replica {
             return;
         }
         let unapplied = self.entries_from(first);
-        let term = self.leadership.term;
+        let succession = self.terms.succession(self.leadership.term, &self.options);
         let has_peers = self.node.progress().iter().any(|(id, _)| id != self.options.id);
-        let leases = Leases::new(&self.options, term, self.applied, &unapplied, has_peers, now);
+        let leases =
+            Leases::new(&self.options, succession, self.applied, &unapplied, has_peers, now);
         self.leases = Some(Box::new(leases));
+    }
+
+    /// Records that a voter has voted for a quorate member.
+    pub(super) fn record_vote(&mut self, term: u64, voter: u64) {
+        if voters(&self.node).any(|(id, _)| id == voter) {
+            self.terms.record_vote(term, voter, voters(&self.node).count());
+        }
     }
 
     /// Stops tracking lease expiry, because the term or the leader has changed.

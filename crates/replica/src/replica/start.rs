@@ -17,6 +17,7 @@ use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
 use crate::held_appends::HeldAppends;
+use crate::leases::Terms;
 use crate::links::Links;
 use crate::log_cache::LogCache;
 use crate::reads::Reads;
@@ -206,6 +207,7 @@ impl Replica {
             ),
             forwarded: Forwarded::new(options.change_ticks),
             leases: None,
+            terms: Terms::default(),
             wal_writes: PendingWalWrites::default(),
             backlog,
             held_appends: HeldAppends::default(),

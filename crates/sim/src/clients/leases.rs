@@ -4,11 +4,26 @@ use auth::Access;
 use replica::LeaseResponse;
 use replica::relay::Request;
 
+use super::bulk::BULK_CLIENT;
 use super::request::Op;
+use crate::plan::SECOND;
 use crate::rbac;
 use crate::world::World;
 
+/// How long the client of a scenario waits for a response.
+const SCENARIO_TIMEOUT: u64 = 10 * SECOND;
+
 impl World {
+    /// Lets the client of a scenario request a lease.
+    pub(crate) fn send_grant(&mut self, node: usize, lease: i64, ttl: i64) {
+        self.send_extra_request(BULK_CLIENT, node, &Op::Grant { lease, ttl }, SCENARIO_TIMEOUT);
+    }
+
+    /// Lets the client of a scenario renew a lease.
+    pub(crate) fn send_keep_alive(&mut self, node: usize, lease: i64) {
+        self.send_extra_request(BULK_CLIENT, node, &Op::KeepAlive(lease), SCENARIO_TIMEOUT);
+    }
+
     /// Checks the user's permissions against what the member has applied, and passes the keep-alive
     /// to its relay.
     pub(super) fn keep_alive(&mut self, node: usize, request_id: u64, caller: &str, lease: i64) {

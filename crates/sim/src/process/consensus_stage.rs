@@ -116,6 +116,7 @@ impl Process {
             }
             Effect::LeaderChanged { term, leader, .. } => {
                 self.leadership = Leadership { term, leader };
+                self.keep_alives.clear();
                 observer.on_leader_change(self.id, term, leader);
                 self.inputs.push_back(Input::LeaderChanged { term, leader });
             }

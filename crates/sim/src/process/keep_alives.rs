@@ -1,5 +1,5 @@
-//! Checks that a leader never expires a lease within one TTL of receiving a keep-alive, whether or
-//! not it responded.
+//! Checks that a leader never expires a lease within one TTL of receiving a keep-alive in its
+//! term, whether or not it responded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +24,12 @@ impl KeepAlives {
         if let Event::Lease { question: LeaseRequest::Renew(id), .. } = event {
             self.received_at.insert(*id, now);
         }
+    }
+
+    /// Forgets the keep-alives, because the leader or the term has changed. From now on only the
+    /// acknowledged ones count, which the clients check.
+    pub(super) fn clear(&mut self) {
+        self.received_at.clear();
     }
 }
 

@@ -7,6 +7,7 @@ mod crash;
 mod fault_pairs;
 mod features;
 mod healing;
+mod leader_changes;
 mod operator_errors;
 mod seeds;
 mod space;

@@ -59,7 +59,7 @@ fn an_election_that_takes_many_ticks_is_not_broken_off() {
 
     let mut voter = follower(3);
     let request = from(1, MessageType::Vote, 2);
-    let request = Message { to: 3, index: 1, log_term: 1, reject_hint: 1, ..request };
+    let request = Message { to: 3, index: 1, log_term: 1, reject_hint: 2, ..request };
     let events = [Event::Gone(2), Event::Peer(request)];
     assert_eq!(campaigns(&mut voter, events.into_iter().chain(ticks())), 0);
 }

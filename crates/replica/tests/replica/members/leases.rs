@@ -13,6 +13,8 @@ use replica::{LeaseRequest, LeaseResponse};
 
 use super::*;
 
+mod term_checkpoints;
+
 const TICK: Duration = Duration::from_millis(100);
 
 /// Member 1 of three.
@@ -69,6 +71,16 @@ impl Leader {
 
     /// A new leader with these requests of the former one. Its apply is stalled.
     fn elected(applied: Vec<Bytes>, unapplied: Vec<Bytes>, followers: &[u64]) -> Self {
+        Self::elected_after(applied, unapplied, followers, Vec::new())
+    }
+
+    /// The same, for a member that has first handled these events.
+    fn elected_after(
+        applied: Vec<Bytes>,
+        unapplied: Vec<Bytes>,
+        followers: &[u64],
+        events: Vec<Event>,
+    ) -> Self {
         let disk = platform::MemDisk::new();
         let backend = backend::Backend::open(disk, Path::new("db"), backend::Options::default());
         let voters = ConfState::from_voters(vec![1, 2, 3]);
@@ -107,6 +119,7 @@ impl Leader {
             answers: Vec::new(),
             revocation_batches: Vec::new(),
         };
+        events.into_iter().for_each(|event| leader.run(event));
         let mut steps = 0..10_000;
         while leader.replica.leases_due().is_none() {
             steps.next().expect("a leader");
