@@ -86,6 +86,8 @@ impl Connection {
     {
         let mut builder = h2::client::Builder::new();
         builder.initial_connection_window_size(windows.connection);
+        // Otherwise `h2` takes many small unread messages for a flood. The windows bound them.
+        builder.data_frame_budget(usize::MAX);
         if let Some(window) = windows.stream {
             builder.initial_window_size(window);
         }

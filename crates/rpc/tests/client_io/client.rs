@@ -63,7 +63,6 @@ impl CallResult {
 
 impl Client {
     pub(crate) async fn connect(address: SocketAddr) -> Self {
-        // With a smaller window, `h2` takes many small unread messages for a flood.
         let windows = Windows { stream: None, connection: 16 << 20 };
         let socket = TcpStream::connect(address).await.expect("the member listens");
         socket.set_nodelay(true).expect("TCP");
