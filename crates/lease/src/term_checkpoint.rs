@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn a_value_is_negative_and_never_has_less_time_or_another_term() {
-        let millis = |millis| Duration::from_millis(millis);
+        let millis = Duration::from_millis;
         let encode = |term, remaining| Succession { term, ..Default::default() }.encode(remaining);
         for term in [1, (1 << 27) - 1] {
             for remaining in [Duration::ZERO, millis(1), millis((1 << MILLIS_BITS) - 1)] {
