@@ -27,11 +27,12 @@ pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
     if !quota::has_space(reactor, apply::quota::LEASE_COST) {
         return quota::reject_no_space(reactor, call);
     }
+    let attachment = if grant.id == 0 { Attachment::ChosenLeaseId } else { Attachment::None };
     while grant.id == 0 {
         grant.id = reactor.pending.proposals.next_lease_id();
     }
     reactor.observer.start_request(call, || operation::lease_grant(&grant));
-    submit::propose(reactor, call, OpRef::LeaseGrant(&grant.encode_to_vec()))
+    submit::propose_with(reactor, call, OpRef::LeaseGrant(&grant.encode_to_vec()), attachment)
 }
 
 pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {

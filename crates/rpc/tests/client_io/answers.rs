@@ -11,6 +11,8 @@ use testkit::kv;
 use crate::client::{TXN, frame, get};
 use crate::member::Member;
 
+const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+
 /// Another proposal with the same ID.
 fn twin(Proposal { id, .. }: &Proposal, op: OpRef<'_>) -> Proposal {
     let entry = InternalRequestRef { id: *id, op: Some(op), ..Default::default() };
@@ -36,6 +38,22 @@ async fn another_entry_with_the_same_id_does_not_answer_a_request() {
     member.commit(twin(&own, OpRef::LeaseRevoke(b"")));
     member.commit(Proposal { data: own.data.to_vec().into(), ..own });
     assert!(!call.result().await.ok::<pb::TxnResponse>().succeeded);
+}
+
+#[tokio::test]
+async fn a_chosen_lease_id_that_is_taken_is_replaced() {
+    let (member, client) = Member::start_with_client().await;
+    member.mock.delay(0);
+    let call = client.start(GRANT, &[], frame(&pb::LeaseGrantRequest { ttl: 600, id: 0 })).await;
+    let own = member.take_delayed().await;
+    let entry = InternalRequestRef::decode(&own.data).expect("an entry");
+    let taken = pb::LeaseGrantRequest::decode(entry.op.expect("a grant").message());
+    let taken = taken.expect("a grant");
+    assert_eq!(client.call(GRANT, &taken).await.code, 0);
+    member.commit(own);
+    let granted: pb::LeaseGrantResponse = call.result().await.ok();
+    assert_eq!((granted.id == taken.id, granted.ttl), (false, 600));
+    assert_eq!(client.call(GRANT, &taken).await.error(), "9 etcdserver: lease already exists");
 }
 
 #[tokio::test]
