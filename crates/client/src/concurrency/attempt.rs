@@ -178,15 +178,18 @@ impl Attempt {
     /// Waits for the other values of the session that want this key. `own` is the turn of the
     /// attempt's value, if it has one.
     pub(super) async fn turn(&self, own: Option<&Turn>) -> Turn {
-        match own {
-            Some(turn) => Arc::clone(turn),
+        match self.try_turn(own) {
+            Some(turn) => turn,
             None => Arc::new(self.turns().lock_owned().await),
         }
     }
 
     /// Like [`Attempt::turn`], but returns `None` instead of waiting.
     pub(super) fn try_turn(&self, own: Option<&Turn>) -> Option<Turn> {
-        own.cloned().or_else(|| self.turns().try_lock_owned().ok().map(Arc::new))
+        let turns = self.turns();
+        // A turn has lapsed if a resumed election has released its key.
+        let own = own.filter(|turn| Arc::ptr_eq(OwnedMutexGuard::mutex(turn), &turns));
+        own.cloned().or_else(|| turns.try_lock_owned().ok().map(Arc::new))
     }
 
     fn turns(&self) -> Arc<tokio::sync::Mutex<()>> {
