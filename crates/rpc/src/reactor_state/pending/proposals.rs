@@ -177,7 +177,7 @@ pub(crate) struct Proposals {
     may_have_orphans: bool,
     in_doubt: InDoubtHolds,
     pub(crate) late_results: LateResults,
-    /// The data of the entries of membership changes, until their calls end.
+    /// The data of the entries of membership changes, until they are applied or their calls end.
     change_entries: HashMap<CallKey, Bytes>,
     /// The memory for large responses, until their calls end.
     response_memory: HashMap<CallKey, RangeReservation>,
@@ -306,8 +306,7 @@ impl Proposals {
             if pending.is_counted() {
                 is_same_entry(pending.data(), &reply.entry)
             } else {
-                // If the call has ended, nobody gets the reply.
-                self.change_entries.get(&pending.key()).is_none_or(|entry| *entry == reply.entry)
+                take_change_entry(&mut self.change_entries, pending.key(), &reply.entry)
             }
         };
         self.admission.take_applied(reply.id, is_own, reply.took, &MemberView(link), now)
@@ -517,6 +516,18 @@ impl Proposals {
 #[inline]
 fn is_same_entry(proposed: &[u8], applied: &[u8]) -> bool {
     std::ptr::eq(proposed, applied) || proposed == applied
+}
+
+/// Removes the entry of a call's membership change. Returns false, and keeps it, if the applied one
+/// is another.
+#[cold]
+fn take_change_entry(entries: &mut HashMap<CallKey, Bytes>, call: CallKey, applied: &[u8]) -> bool {
+    // A call that has ended has no entry, and nobody gets its reply.
+    let is_own = entries.get(&call).is_none_or(|entry| entry == applied);
+    if is_own {
+        entries.remove(&call);
+    }
+    is_own
 }
 
 /// Reports a proposal that never reached consensus, and returns the failure of its call.

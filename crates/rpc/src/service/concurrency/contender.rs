@@ -5,8 +5,8 @@
 //! deleting a key with which another has won:
 //!
 //! - A cleanup deletes the key only if its last change is the write of the same call.
-//! - A call wins only when the last change is its own. So it rewrites a key that it has not created,
-//!   which disarms the cleanups of earlier calls.
+//! - A call wins only when the last change is its own. So it rewrites a key that it has not
+//!   created, which disarms the cleanups of earlier calls.
 //! - A write to a key that is already first in the queue is never undone, because an earlier call
 //!   may have won with that key.
 // DIFF(etcd): etcd's cleanup deletes the key of a retry that has won, and leaves a key whose
