@@ -21,12 +21,7 @@ use crate::task::internal_client::{InternalClient, Origin, is_step};
 
 /// Defers a client's grant until this member knows the role's current permissions.
 pub(crate) fn start(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let pb::AuthRoleGrantPermissionRequest { perm, .. } = decode_for_voter(reactor, request)?;
-    // DIFF(etcd): etcd stores such a permission, which allows nothing, in place of the old one.
-    if perm.is_some_and(|perm| Type::try_from(perm.perm_type).is_err()) {
-        let text = "etcdserver: unknown permission type; grant READ, WRITE or READWRITE";
-        return Err(Status::fixed(Code::InvalidArgument, text));
-    }
+    let _: pb::AuthRoleGrantPermissionRequest = decode_for_voter(reactor, request)?;
     if is_step(call.key) {
         return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     }
@@ -39,6 +34,11 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
     let Some(perm) = perm else {
         return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     };
+    // DIFF(etcd): etcd stores such a permission, which allows nothing, in place of the old one.
+    if Type::try_from(perm.perm_type).is_err() {
+        let text = "etcdserver: unknown permission type; grant READ, WRITE or READWRITE";
+        return Err(Status::fixed(Code::InvalidArgument, text));
+    }
     // The reactor's own reader may be from before the read index.
     let users = reactor.link.state.auth.read().clone();
     check_record_size(users.role_bytes(&name))?;
