@@ -56,6 +56,8 @@ pub struct Limits {
     pub quota_bytes: i64,
     /// `--election-timeout`: how long a follower waits for the leader before it starts an election.
     pub election_timeout: Duration,
+    /// The shortest TTL in seconds that this member grants; see [`lease::ttl_min`].
+    pub lease_ttl_min: i64,
     /// The allowance for disk I/O in the request timeout.
     pub disk_timeout: Duration,
     /// `--strict-reconfig-check`: reject membership changes that would cause quorum loss.
@@ -127,6 +129,10 @@ impl Default for Limits {
             enable_hot_spots: table::ENABLE_HOT_SPOTS.default_value(),
             quota_bytes: DEFAULT_QUOTA_BYTES,
             election_timeout: Duration::from_millis(table::ELECTION_TIMEOUT.default_value()),
+            lease_ttl_min: lease::ttl_min(
+                table::HEARTBEAT_INTERVAL.default_value(),
+                table::ELECTION_TIMEOUT.default_value(),
+            ),
             disk_timeout: TimeLimits::DISK,
             strict_reconfig_check: table::STRICT_RECONFIG_CHECK.default_value(),
             cors: table::CORS.default_value(),

@@ -32,6 +32,9 @@ pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
         grant.id = reactor.pending.proposals.next_lease_id();
     }
     reactor.observer.start_request(call, || operation::lease_grant(&grant));
+    // DIFF(etcd): etcd proposes the TTL as requested. Each member raises a short TTL to its own
+    // minimum, so the leader could expire the lease before the TTL that this member reports.
+    grant.ttl = grant.ttl.max(reactor.link.limits.lease_ttl_min);
     submit::propose_with(reactor, call, OpRef::LeaseGrant(&grant.encode_to_vec()), attachment)
 }
 

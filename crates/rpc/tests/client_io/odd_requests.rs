@@ -7,7 +7,7 @@ use testkit::kv;
 
 use crate::auth::{Users, member_with_signed_tokens};
 use crate::client::{RANGE, frame};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 const GRANT_LEASE: &str = "/etcdserverpb.Lease/LeaseGrant";
 
@@ -60,4 +60,16 @@ async fn a_read_that_fails_by_itself_does_not_ask_for_a_new_token() {
     };
     assert_eq!(get(0).await, "3 etcdserver: revision of auth store is old");
     assert_eq!(get(99).await, "11 etcdserver: mvcc: required revision is a future revision");
+}
+
+#[tokio::test]
+async fn a_short_ttl_is_raised_in_the_entry_and_so_for_all_members() {
+    // Apply keeps its own lower minimum, like a member with a shorter election timeout.
+    let (_member, client) =
+        Member::with_client(rpc::Limits { lease_ttl_min: 30, ..limits() }).await;
+    for (ttl, expected) in [(-1, 30), (5, 30), (31, 31)] {
+        let grant = pb::LeaseGrantRequest { ttl, id: 0 };
+        let granted: pb::LeaseGrantResponse = client.call(GRANT_LEASE, &grant).await.ok();
+        assert_eq!(granted.ttl, expected, "{ttl}");
+    }
 }

@@ -221,6 +221,7 @@ pub(crate) fn client_limits(
         enable_hot_spots: config.enable_hot_spots,
         quota_bytes: config.quota().map_or(0, |bytes| bytes as i64),
         election_timeout: Duration::from_millis(config.election_ms),
+        lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         strict_reconfig_check: config.strict_reconfig_check,
         cors: config.cors.clone(),
         host_whitelist: config.host_whitelist.clone(),
