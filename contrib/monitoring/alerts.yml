@@ -106,10 +106,10 @@ groups:
   - name: etcd-integrity
     rules:
       - alert: EtcdCorrupt
-        expr: max by (job, namespace, service, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"} or etcd_server_data_outvoted) == 1
+        expr: max by (job, namespace, service, server_id) (etcd_debugging_server_alarms{alarm_type="CORRUPT"} or etcd_server_data_outvoted or etcd_server_data_disputed) == 1
         labels: {severity: critical}
         annotations:
-          summary: "The data of member {{ $labels.server_id }} of {{ or $labels.service $labels.job }} differs from that of the others. Replace the member."
+          summary: "The data of member {{ $labels.server_id }} of {{ or $labels.service $labels.job }} differs from that of the others. `etcdctl doctor` says what to do."
 
       - alert: EtcdLearnerDataDiffers
         expr: max by (job, namespace, service, server_id) (etcd_server_learner_data_differs) == 1

@@ -70,6 +70,12 @@ pub(crate) fn is_outvoted(observation: &Observation) -> bool {
     metrics.is_ok_and(|metrics| metrics.number("etcd_server_data_outvoted") == Some(1))
 }
 
+/// Whether a member serves no keys, because the voters differ and no majority decides.
+pub(crate) fn is_disputed(observation: &Observation) -> bool {
+    let metrics = observation.last.metrics.as_ref();
+    metrics.is_ok_and(|metrics| metrics.number("etcd_server_data_disputed") == Some(1))
+}
+
 /// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an ID of 0.
 #[must_use]
 pub fn parse_alarm(error: &str) -> Option<(&str, u64)> {

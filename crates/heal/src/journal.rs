@@ -61,8 +61,6 @@ pub(crate) struct JournalMeta {
     pub(crate) has_known_origin: bool,
     /// The term in which a majority last confirmed the data.
     pub(crate) confirmed_term: u64,
-    /// The hash that a majority confirmed then, with its compact revision and its revision.
-    pub(crate) confirmed_hash: Option<(u32, i64, i64)>,
     /// Whether the data is a copy from the leader that was never verified. The quarantined files
     /// are then the member's own.
     pub(crate) is_provisional: bool,

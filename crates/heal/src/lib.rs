@@ -30,9 +30,9 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | [`HashCheck`] | a periodic hash check, whose result is a [`HashCheckResult`] |
+//! | [`HashCheck`] | a comparison of the newest revision, with a check of pages and reports |
 //! | [`PeerReport`] | the status report of a member with self-healing about its own data |
-//! | [`PeerResponses`] | a peer's responses: its status report and its hashes |
+//! | [`PeerResponses`] | a peer's responses: its status report and its hash |
 //! | current | having just completed a linearizable read |
 //! | healthy | not found corrupted by its last hash check |
 //! | diverged | having a history that contradicts this member's |
@@ -58,7 +58,7 @@ mod successor;
 pub use blocker::{Blocker, HealRejection, LearnerLimit};
 pub use copy::revision_to_compare;
 pub use files::{HealFiles, Loss, is_data_loss};
-pub use hash_check::{HashCheck, HashCheckResult, check_database};
+pub use hash_check::{HashCheck, HashCheckResult, check_pages};
 pub use history::History;
 pub use monitor::{Action, MemberState, Monitor, MonitorOptions};
 pub use peer_report::{PeerReport, PeerResponses};

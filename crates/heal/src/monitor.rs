@@ -1,4 +1,4 @@
-//! Monitors a running member: drives its [`Comparator`] with hash checks, and says what is due.
+//! Monitors a running member: acts on the verdicts of its [`Comparator`], and says what is due.
 
 mod findings;
 mod journal_keeper;
@@ -9,13 +9,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use cluster::hashes::revision_to_ask;
 use cluster::{Cluster, PeerRelease};
-use mvcc::KvHash;
 use platform::Disk;
 use raft::Message;
 use replica::boot::Start;
-use replica::comparison::{Comparator, Marker, Standing};
+use replica::comparison::{Comparator, Demand, Standing};
 use replica::data_dir::DataDir;
 use replica::{ConfProposal, Event, MemberType};
 use shell::MemberWords;
@@ -28,8 +26,6 @@ use crate::{Blocker, HashCheckResult, HealFiles, History, Loss, Status};
 
 /// The delay before a promotion is retried.
 const PROMOTION_BACKOFF: Duration = Duration::from_secs(1);
-/// How many times the backoff between inconclusive hash checks doubles.
-const DOUBLINGS_MAX: u32 = 4;
 /// How long a member runs on corrupted data after a stop that has not led to a repair. The time
 /// doubles with each such stop, up to 85 minutes.
 const RESUME_BACKOFF: Duration = Duration::from_secs(5);
@@ -40,8 +36,11 @@ const REJECTION_REPORT_RESET: Duration = Duration::from_secs(60);
 /// The options of a [`Monitor`].
 #[derive(Clone, Copy, Debug)]
 pub struct MonitorOptions {
-    /// The time between two routine hash checks.
-    pub interval: Duration,
+    /// The time between two routine hash checks, if the operator has set it.
+    pub interval: Option<Duration>,
+    /// Whether clients wait for the first hash check, which takes the place of etcd's
+    /// `InitialCorruptCheck`.
+    pub checks_before_serving: bool,
     /// Whether the monitor only checks and reports.
     pub is_dry_run: bool,
 }
@@ -68,10 +67,6 @@ pub struct MemberState<'a> {
 /// What the owner of a [`Monitor`] must do.
 #[derive(Debug)]
 pub enum Action {
-    /// Run a hash check at these revisions, where 0 is each member's newest. Unless this is a dry
-    /// run, first repair the corrupted pages that can be repaired. Call [`Monitor::on_hash_check`]
-    /// before the next poll.
-    HashCheck(Vec<i64>),
     /// Pass this event to the replica.
     Consensus(Event),
     /// Send the deferred snapshot.
@@ -91,13 +86,11 @@ pub struct Monitor<D> {
     journal: JournalKeeper<D>,
     options: MonitorOptions,
     status: Status,
-    comparator: Comparator,
-    marker: Marker<D>,
+    /// Whether something has happened that needs a hash check at once.
+    is_check_due: bool,
     promotion_at: Duration,
     /// The member does not stop before this time.
     earliest_stop: Duration,
-    /// The revision of the running hash check.
-    revision: i64,
     /// Whether the last hash check found the data correct, although a majority has different data.
     is_correct_minority: bool,
     /// Whether any hash check has had that result since the data was last confirmed.
@@ -131,7 +124,6 @@ impl<D: Disk> Monitor<D> {
     /// # Errors
     /// If the disk fails.
     pub fn new(files: DataDir<D>, options: MonitorOptions, start: &Start) -> io::Result<Self> {
-        let marker = Marker::load(files.clone());
         let mut keeper = JournalKeeper::load(HealFiles(files))?;
         let journal = &mut keeper.desired;
         journal.meta.has_known_origin |= matches!(start, Start::Founder | Start::First(_));
@@ -146,11 +138,9 @@ impl<D: Disk> Monitor<D> {
             journal: keeper,
             options,
             status: Status { is_dry_run: options.is_dry_run, ..Status::default() },
-            comparator: Comparator::new(marker.standing()),
-            marker,
+            is_check_due: false,
             promotion_at: Duration::ZERO,
             earliest_stop,
-            revision: 0,
             is_correct_minority: false,
             was_correct_minority: false,
             is_corrupted: false,
@@ -168,9 +158,11 @@ impl<D: Disk> Monitor<D> {
         !self.journal.is_provisional_on_disk() && !awaits_promotion(cluster)
     }
 
-    /// What the hash checks have shown about the member's data.
-    pub fn standing(&self) -> Standing {
-        self.comparator.standing()
+    /// Whether the result that clients must wait for after a start is there.
+    pub fn has_passed_first_check(&self) -> bool {
+        let result = self.last_result();
+        !self.options.checks_before_serving
+            || matches!(result, Some(HashCheckResult::Confirmed | HashCheckResult::Unknown))
     }
 
     /// Why the last write of the journal has failed, if it has. Polls retry it.
@@ -190,12 +182,31 @@ impl<D: Disk> Monitor<D> {
         self.last_result() < Some(HashCheckResult::Outvoted)
     }
 
-    /// Whether the next hash check needs responses from all voters, and not only from a majority
-    /// that confirms the data. An alarm may be disarmed only if no voter differs, a replacement
-    /// needs a majority without this member, and a single voter can put its origin in doubt.
-    pub fn must_hear_all(&self) -> bool {
-        let has_origin = self.journal.desired.meta.has_known_origin || self.is_verifying();
-        !self.alarms.is_empty() || !self.is_sound() || !has_origin
+    /// Tells the comparator what self-healing needs, before it is polled and before it takes a
+    /// result. Returns whether it may be polled yet.
+    ///
+    /// For each comparison of the newest revision, the owner collects a
+    /// [`HashCheck`](crate::HashCheck) even without a quorum, and calls [`Monitor::on_hash_check`].
+    /// Unless this is a dry run, it first repairs the corrupted pages that can be repaired.
+    pub fn update_demand(&mut self, comparator: &mut Comparator, cluster: &Cluster) -> bool {
+        let is_unconfirmed = self.last_result() != Some(HashCheckResult::Confirmed);
+        let awaits_verdict = self.is_verifying() || awaits_promotion(cluster);
+        let needs_help = !self.is_sound()
+            || self.is_corrupted
+            || self.alarm.is_some()
+            || !self.alarms.is_empty()
+            || comparator.standing() == Standing::Outvoted;
+        comparator.set_demand(Demand {
+            is_due: std::mem::take(&mut self.is_check_due),
+            is_urgent: needs_help
+                || (awaits_verdict && is_unconfirmed)
+                || !self.has_passed_first_check(),
+            interval: self.options.interval,
+        });
+        is_local_published(cluster)
+            || self.is_corrupted
+            || self.rejected_at.is_some()
+            || !self.snapshots.messages.is_empty()
     }
 
     /// Why this member needs an operator, with the commands for it.
@@ -231,9 +242,7 @@ impl<D: Disk> Monitor<D> {
     pub fn note_rejection(&mut self, uptime: Duration) -> bool {
         let is_first = self.rejected_at.is_none_or(|at| uptime > at + REJECTION_REPORT_RESET);
         self.rejected_at = Some(uptime);
-        if is_first {
-            self.check_soon();
-        }
+        self.is_check_due |= is_first;
         is_first
     }
 
@@ -260,11 +269,6 @@ impl<D: Disk> Monitor<D> {
         self.journal.files.save(&journal)
     }
 
-    fn confirmed_hash(&self) -> Option<KvHash> {
-        let (hash, compact_revision, revision) = self.journal.desired.meta.confirmed_hash?;
-        Some(KvHash { hash, compact_revision, revision })
-    }
-
     fn is_verifying(&self) -> bool {
         self.journal.desired.meta.is_provisional
     }
@@ -272,18 +276,7 @@ impl<D: Disk> Monitor<D> {
     /// Defers a snapshot until a hash check has finished.
     pub fn hold_snapshot(&mut self, message: Message) {
         self.snapshots.messages.push(message);
-        if self.last_result() < Some(HashCheckResult::Disputed) {
-            self.check_soon();
-        }
-    }
-
-    /// Records that a snapshot has replaced the data.
-    pub fn on_snapshot(&mut self) {
-        self.comparator.on_snapshot();
-    }
-
-    fn check_soon(&mut self) {
-        self.comparator.compare_soon();
+        self.is_check_due |= self.last_result() < Some(HashCheckResult::Disputed);
     }
 
     /// Returns what is due. Called several times a second.
@@ -299,7 +292,7 @@ impl<D: Disk> Monitor<D> {
         if is_newly_corrupted || state.alarms != self.alarms {
             self.is_corrupted = is_corrupted;
             self.alarms = state.alarms.to_vec();
-            self.check_soon();
+            self.is_check_due = true;
         }
         self.update_journal(state)?;
         self.learners.check(uptime, cluster, state.releases);
@@ -324,26 +317,7 @@ impl<D: Disk> Monitor<D> {
         if is_trusted && must_skip_check {
             return Ok(self.snapshots.messages.pop().map(Action::SendSnapshot));
         }
-        let may_check = is_local_published(cluster)
-            || is_corrupted
-            || self.rejected_at.is_some()
-            || !self.snapshots.messages.is_empty();
-        if may_check && self.comparator.begin_if_due(uptime) {
-            return Ok(Some(self.start_hash_check(state)));
-        }
         Ok(None)
-    }
-
-    fn start_hash_check(&mut self, state: MemberState<'_>) -> Action {
-        self.revision = state.reader.current_revision();
-        let mut revisions = revisions_to_compare(self.revision, state);
-        let is_unconfirmed =
-            self.last_result().is_some_and(|result| result != HashCheckResult::Confirmed);
-        if is_unconfirmed && let Some(confirmed) = self.confirmed_hash() {
-            // The hash of the last confirmed revision shows which side has changed since.
-            revisions.push(confirmed.revision);
-        }
-        Action::HashCheck(revisions)
     }
 
     fn corruption_outside_hash_checks(&self, state: MemberState<'_>) -> Option<&'static str> {
@@ -357,33 +331,8 @@ impl<D: Disk> Monitor<D> {
         let updated = self.journal.update(state.uptime, state.cluster, state.history);
         if self.options.is_dry_run { Ok(()) } else { updated }
     }
-
-    /// Sets the time of the next hash check.
-    fn schedule_hash_check(&mut self, now: Duration, result: HashCheckResult, was_healthy: bool) {
-        let interval = self.options.interval;
-        match result {
-            HashCheckResult::Confirmed if self.alarms.is_empty() => {
-                self.comparator.rest(now, interval);
-            }
-            HashCheckResult::Outvoted | HashCheckResult::Corrupted if was_healthy => {
-                self.comparator.repeat(now);
-            }
-            _ => self.comparator.back_off(now, interval, DOUBLINGS_MAX),
-        }
-    }
 }
 
 fn awaits_promotion(cluster: &Cluster) -> bool {
     cluster.is_local_learner() && MemberType::from_id(cluster.local_id()) == Some(MemberType::Voter)
-}
-
-/// The newest revision, and during an alarm that of the last compaction, whose hash may have caused
-/// the alarm.
-fn revisions_to_compare(current: i64, state: MemberState<'_>) -> Vec<i64> {
-    let newest = revision_to_ask(current, state.reader.compact_revision());
-    if state.alarms.is_empty() {
-        return vec![newest];
-    }
-    let compaction = state.reader.compaction_hashes().pop();
-    [newest].into_iter().chain(compaction.map(|hash| hash.revision)).collect()
 }

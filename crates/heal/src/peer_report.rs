@@ -79,16 +79,11 @@ pub struct PeerResponses {
     pub is_current: bool,
     /// `None` if it runs without self-healing. A peer that fails this request is not counted.
     pub peer_report: Option<PeerReport>,
-    /// Its response for each requested revision; `None` where it has failed.
-    pub hashes: Vec<Option<PeerHash>>,
+    /// Its response for the revision that this member has reached; `None` if that has failed.
+    pub hash: Option<PeerHash>,
 }
 
 impl PeerResponses {
-    /// Its response for the revision that this member has reached.
-    pub(crate) fn hash_at_local_revision(&self) -> Option<PeerHash> {
-        self.hashes.first().copied().flatten()
-    }
-
     /// See [`PeerReport::repairs`].
     pub(crate) fn repairs(&self) -> bool {
         self.peer_report.as_ref().is_some_and(|report| report.repairs)
@@ -100,12 +95,12 @@ impl PeerResponses {
 
     /// Whether it has this hash for the revision that this member has reached.
     pub(crate) fn has_hash(&self, hash: Option<KvHash>) -> bool {
-        hash.is_some() && self.hash_at_local_revision() == hash.map(PeerHash::Known)
+        hash.is_some() && self.hash == hash.map(PeerHash::Known)
     }
 
     /// Whether it has given any hash for the revision that this member has reached.
     pub(crate) fn has_any_hash(&self) -> bool {
-        matches!(self.hash_at_local_revision(), Some(PeerHash::Known(_)))
+        matches!(self.hash, Some(PeerHash::Known(_)))
     }
 
     /// See [`PeerReport::is_sound`]. A member without self-healing counts as healthy.
@@ -143,7 +138,7 @@ pub(crate) struct LocalState<'a> {
 impl LocalState<'_> {
     pub(crate) fn relation(&self, peer: &PeerResponses) -> Relation {
         let report = peer.peer_report.as_ref();
-        let lacks_revision = peer.hash_at_local_revision() == Some(PeerHash::Future);
+        let lacks_revision = peer.hash == Some(PeerHash::Future);
         let is_behind = lacks_revision || report.is_some_and(|report| report.index < self.index);
         if known_bug!("heal-drops-newer-data") && is_behind {
             return Relation::Contains;
@@ -160,7 +155,7 @@ impl LocalState<'_> {
         if peer.has_hash(self.hash) {
             return Relation::Contains;
         }
-        if peer.hash_at_local_revision().is_none() {
+        if peer.hash.is_none() {
             return Relation::Unknown;
         }
         let shares_a_term =
@@ -175,9 +170,7 @@ impl LocalState<'_> {
 
     /// Whether the peer has a different hash over the same revisions.
     pub(crate) fn is_contradicted_by(&self, peer: &PeerResponses) -> bool {
-        let (Some(local), Some(PeerHash::Known(remote))) =
-            (self.hash, peer.hash_at_local_revision())
-        else {
+        let (Some(local), Some(PeerHash::Known(remote))) = (self.hash, peer.hash) else {
             return false;
         };
         to_hash(local).contradicts(to_hash(remote))

@@ -8,63 +8,23 @@
 
 mod comparator;
 mod marker;
+mod standing;
 mod witness;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::hashes::{Hash, majority};
 use cluster::{Cluster, Contact};
 use mvcc::{KvHash, RangeArgs, Reader};
 
-pub use self::comparator::{Comparator, LocalView, Plan, Purpose};
-pub use self::marker::Marker;
-pub use self::witness::find_unlogged_put;
+pub use self::comparator::{Comparator, Demand, LocalView, Plan, Purpose};
+pub use self::marker::{Confirmation, Marker, Memory};
+pub use self::standing::Standing;
+pub use self::witness::{Flaw, Witness};
 use crate::has_added_itself;
 
 /// The member ID in a CORRUPT alarm if no hash has a majority, as in etcd.
 pub const UNIDENTIFIED_MEMBER: u64 = 0;
-
-/// What the comparisons have shown about a member's own data.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
-    /// It has not been compared since the member has started or installed a snapshot. The member
-    /// serves, but is not promoted.
-    #[default]
-    Unverified,
-    /// Nothing contradicts it.
-    Sound,
-    /// Another voter has other data, and no majority decides. The member serves, but sends no
-    /// snapshot, because a copy of its data would decide the tie.
-    Disputed,
-    /// A majority of the voters has other data. The member neither serves nor leads.
-    Outvoted,
-}
-
-impl Standing {
-    /// The header with which a member reports this to its peers. A member of etcd sends none.
-    #[must_use]
-    pub fn to_header(self) -> Option<&'static str> {
-        match self {
-            Self::Unverified => Some("unverified"),
-            Self::Sound => None,
-            Self::Disputed => Some("disputed"),
-            Self::Outvoted => Some("outvoted"),
-        }
-    }
-
-    /// Parses that header.
-    #[must_use]
-    pub fn from_header(header: Option<&[u8]>) -> Self {
-        let is_meant = |standing: &Self| standing.to_header().map(str::as_bytes) == header;
-        [Self::Sound, Self::Disputed, Self::Outvoted].into_iter().find(is_meant).unwrap_or_default()
-    }
-
-    /// Whether a voter is known to have other data.
-    #[must_use]
-    pub fn is_contradicted(self) -> bool {
-        matches!(self, Self::Disputed | Self::Outvoted)
-    }
-}
 
 /// The result of one comparison for the local member. Only voters count, because a learner may just
 /// have copied the leader's data.
@@ -76,7 +36,7 @@ pub enum Verdict {
     Confirmed,
     /// The voters differ, and no data has a majority.
     Disputed,
-    /// A majority of the voters agrees on other data.
+    /// A majority of the voters agrees on other data, or the member has found a [`Flaw`].
     Outvoted,
 }
 
@@ -94,8 +54,8 @@ pub enum PeerHash {
 /// What a peer has said in a comparison.
 #[derive(Clone, Copy, Debug)]
 pub struct Response {
-    /// Its hash at the requested revision.
-    pub hash: PeerHash,
+    /// Its hash at the requested revision; `None` if it runs, but has not given one in time.
+    pub hash: Option<PeerHash>,
     /// Its current revision, if it has given one.
     pub revision: Option<i64>,
     /// Whether it has completed a linearizable read after the revision was chosen.
@@ -109,7 +69,7 @@ pub struct Response {
 impl Response {
     /// The response of a voter that has said nothing else.
     #[must_use]
-    pub fn new(hash: PeerHash, is_current: bool) -> Self {
+    pub fn new(hash: Option<PeerHash>, is_current: bool) -> Self {
         let standing = Standing::Sound;
         Self { hash, revision: None, is_current, standing, contact: Contact::Ordinary }
     }
@@ -120,12 +80,17 @@ impl Response {
 pub struct Comparison {
     /// This member's hash.
     pub local: KvHash,
-    /// Whether the same data can have another hash over the same revisions; see [`has_no_keys`].
+    /// Whether the same data can have another hash over the same revisions; see `has_no_keys`.
     is_ambiguous: bool,
     /// This member's revision and compact revision, once it has caught up with all responses.
     caught_up_at: Option<(i64, i64)>,
-    /// The result of [`find_unlogged_put`], if the [comparator](Comparator::needs_wal) has asked.
-    pub unlogged_put: Option<i64>,
+    /// This member's standing when the comparison began.
+    pub standing: Standing,
+    /// What the [witness](Comparator::witness) has found.
+    pub flaw: Option<Flaw>,
+    /// A verdict that rests on more than these hashes, and replaces theirs. Self-healing gives one
+    /// if it knows that the members have other histories, leases or users.
+    pub ruling: Option<Verdict>,
     /// The responses of the other members, by ID.
     pub responses: BTreeMap<u64, Response>,
 }
@@ -207,7 +172,9 @@ impl Comparison {
             local,
             is_ambiguous: false,
             caught_up_at: None,
-            unlogged_put: None,
+            standing: Standing::Sound,
+            flaw: None,
+            ruling: None,
             responses: BTreeMap::new(),
         }
     }
@@ -217,6 +184,12 @@ impl Comparison {
         self.caught_up_at = Some((reader.current_revision(), reader.compact_revision()));
     }
 
+    /// Whether that read has succeeded, so that this member knows the voters.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.caught_up_at.is_some()
+    }
+
     /// The responses that prove something.
     #[must_use]
     pub fn votes(&self) -> Votes<Vote> {
@@ -224,18 +197,71 @@ impl Comparison {
         Votes { local: Vote::Hash(self.local.hash), others: others.collect() }
     }
 
-    /// The result for the local member. A peer that is outvoted itself does not count. A member
-    /// that cannot catch up may not know the voters, so no majority outvotes it. In a tie, its own
-    /// WAL can.
+    /// The result for the local member. One that cannot catch up may not know the voters, so no
+    /// majority confirms or outvotes it.
     #[must_use]
     pub fn verdict(&self, cluster: &Cluster) -> Verdict {
-        let mut votes = self.votes();
-        votes.others.retain(|id, _| !self.is_outvoted(*id));
-        match votes.verdict(cluster) {
-            Verdict::Disputed if self.unlogged_put.is_some() => Verdict::Outvoted,
-            Verdict::Outvoted if self.caught_up_at.is_none() => Verdict::Disputed,
+        if let Some(verdict) = self.ruling.or(self.flaw.map(|_| Verdict::Outvoted)) {
+            return verdict;
+        }
+        match self.count(cluster) {
+            Verdict::Confirmed if !self.is_current() => Verdict::Unknown,
+            Verdict::Outvoted if !self.is_current() => Verdict::Disputed,
             verdict => verdict,
         }
+    }
+
+    /// Counts the votes. That of an outvoted peer never counts. That of a copy counts only if all
+    /// voters agree, so that a member cannot get a majority by sending snapshots.
+    fn count(&self, cluster: &Cluster) -> Verdict {
+        let Votes { local, mut others } = self.votes();
+        let local_id = cluster.local_id();
+        let agrees = |id| id == local_id || others.get(&id) == Some(&local);
+        if cluster.voters().all(|voter| agrees(voter.id) && !self.is_outvoted(voter.id)) {
+            return Verdict::Confirmed;
+        }
+        others.retain(|id, _| self.counts(*id));
+        if !self.standing.is_copy() {
+            others.insert(local_id, local);
+        }
+        let votes = cluster.voters().filter_map(|voter| Some((voter.id, *others.get(&voter.id)?)));
+        match majority(votes, cluster.voters().count()) {
+            Some(winner) if winner == local => Verdict::Confirmed,
+            Some(_) => Verdict::Outvoted,
+            None if self.opponents(cluster).is_empty() => Verdict::Unknown,
+            None => Verdict::Disputed,
+        }
+    }
+
+    /// The voters that stand against this member: those with other data, and against a copy also
+    /// those that are in a tie, since it has the data of one side.
+    fn opponents(&self, cluster: &Cluster) -> BTreeSet<u64> {
+        let is_opponent = |id: &u64| {
+            let Some(peer) = self.responses.get(id).filter(|_| self.counts(*id)) else {
+                return false;
+            };
+            self.vote(peer).is_some_and(|vote| vote != Vote::Hash(self.local.hash))
+                || (self.standing.is_copy() && peer.standing == Standing::Disputed)
+        };
+        cluster.voters().map(|voter| voter.id).filter(is_opponent).collect()
+    }
+
+    /// Whether a peer is shown not to be an opponent.
+    fn clears(&self, id: u64, cluster: &Cluster) -> bool {
+        let vote = self.responses.get(&id).and_then(|peer| self.vote(peer));
+        let agrees = vote == Some(Vote::Hash(self.local.hash));
+        self.is_outvoted(id) || (agrees && !self.opponents(cluster).contains(&id))
+    }
+
+    /// Whether waiting cannot decide a tie: the opponents have found no flaw in their own data, and
+    /// no running voter still owes its hash.
+    fn is_deadlocked(&self, cluster: &Cluster) -> bool {
+        let opponents = self.opponents(cluster);
+        let standings = || opponents.iter().map(|id| self.responses[id].standing);
+        let mut voters = cluster.voters().filter_map(|voter| self.responses.get(&voter.id));
+        standings().any(Standing::is_tied)
+            || (standings().all(Standing::is_objecting)
+                && voters.all(|peer| self.vote(peer).is_some()))
     }
 
     /// The members for which etcd's checks raise CORRUPT, or [`UNIDENTIFIED_MEMBER`] if it is not
@@ -262,11 +288,17 @@ impl Comparison {
         self.responses.get(&id).is_some_and(|peer| peer.standing == Standing::Outvoted)
     }
 
+    fn counts(&self, id: u64) -> bool {
+        !self.is_outvoted(id)
+            && self.responses.get(&id).is_some_and(|peer| !peer.standing.is_copy())
+    }
+
     fn vote(&self, peer: &Response) -> Option<Vote> {
+        let hash = peer.hash?;
         let local = to_hash(self.local);
         if let Some((revision, compact_revision)) = self.caught_up_at {
             // A store that was never compacted has -1 or 0.
-            let compacted = match peer.hash {
+            let compacted = match hash {
                 PeerHash::Known(hash) => hash.compact_revision,
                 PeerHash::Compacted => local.revision,
                 PeerHash::Future => 0,
@@ -275,7 +307,7 @@ impl Comparison {
                 return Some(Vote::Ahead);
             }
         }
-        match peer.hash {
+        match hash {
             PeerHash::Known(hash) if local.is_comparable(to_hash(hash)) => {
                 (hash.hash == local.value || !self.is_ambiguous).then_some(Vote::Hash(hash.hash))
             }
@@ -288,10 +320,7 @@ impl Comparison {
 /// Whether no key exists at a revision. The same data then has several hashes over the same
 /// revisions, if it was compacted before: one until a compaction at this revision, one that this
 /// compaction records, and in etcd others while the earlier compaction is running.
-///
-/// # Errors
-/// If the store does not have the revision, or cannot be read.
-pub fn has_no_keys(reader: &Reader, revision: i64) -> Result<bool, mvcc::Error> {
+fn has_no_keys(reader: &Reader, revision: i64) -> Result<bool, mvcc::Error> {
     let first_key =
         RangeArgs { range_end: b"\0", revision, limit: 1, keys_only: true, ..RangeArgs::default() };
     Ok(reader.range_chunk(&first_key, |_| {})?.records == 0)

@@ -45,8 +45,8 @@ pub enum StateFile {
     RevisionAges,
     /// The position of a long pass of the scrub.
     Scrub,
-    /// The [marker](crate::comparison::Marker) of a member whose data a majority contradicts.
-    Outvoted,
+    /// What the [comparisons](crate::comparison::Marker) of the member's data have found.
+    Comparison,
 }
 
 impl StateFile {
@@ -64,7 +64,7 @@ impl StateFile {
             Self::QuotaUsage => "prefix-quotas",
             Self::RevisionAges => "revision-ages",
             Self::Scrub => "scrub",
-            Self::Outvoted => "outvoted",
+            Self::Comparison => "comparison",
         }
     }
 }

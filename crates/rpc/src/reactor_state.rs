@@ -47,7 +47,8 @@ pub(crate) struct ReactorState {
     /// Whether an alarm was raised when the iteration started.
     pub(crate) has_alarm: bool,
     /// Whether the member was fenced when the iteration started: it was
-    /// [superseded](crate::State::is_superseded) or [outvoted](crate::State::is_outvoted).
+    /// [superseded](crate::State::is_superseded) or
+    /// [withholds](crate::State::withholds_data) its data.
     is_fenced: bool,
     /// Whether the reactor is shutting down.
     pub(crate) is_draining: bool,
@@ -99,7 +100,7 @@ impl ReactorState {
     /// end.
     #[inline]
     pub(crate) fn update_fenced(&mut self) -> bool {
-        let is_fenced = self.link.state.is_superseded() || self.link.state.is_outvoted();
+        let is_fenced = self.link.state.is_superseded() || self.link.state.withholds_data();
         let was_fenced = std::mem::replace(&mut self.is_fenced, is_fenced);
         self.is_fenced && !was_fenced
     }

@@ -6,9 +6,9 @@
 //! startup repairs or replaces it. In a dry run only the monitor runs.
 
 pub(crate) mod donor;
-mod hash_check;
 mod metrics;
 pub(crate) mod monitor;
+mod pages;
 mod peer_query;
 mod recovery;
 mod self_report;

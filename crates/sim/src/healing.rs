@@ -3,6 +3,7 @@
 
 mod checks;
 mod faults;
+mod hash_checks;
 mod join;
 mod limits;
 mod peer_queries;
@@ -22,7 +23,7 @@ use heal::{
 };
 use platform::MemDisk;
 use replica::boot::{ForceFlag, Start};
-use replica::comparison::Standing;
+use replica::comparison::Purpose;
 use replica::data_dir::DataDir;
 use replica::survey::Access;
 use replica::{ConfProposal, Event, Promoter};
@@ -139,7 +140,7 @@ impl Node {
     /// Whether its process runs, and neither its data nor self-healing keeps clients away.
     #[must_use]
     pub fn serves(&self) -> bool {
-        self.is_admitted() && self.standing() != Standing::Outvoted
+        self.is_admitted() && !self.standing().is_stopped()
     }
 
     fn is_admitted(&self) -> bool {
@@ -232,7 +233,11 @@ impl World {
         let files = host.files();
         let interval =
             if self.has_operator_errors() { HASH_CHECK_INTERVAL / 2 } else { HASH_CHECK_INTERVAL };
-        let options = MonitorOptions { interval, is_dry_run: false };
+        let options = MonitorOptions {
+            interval: Some(interval),
+            checks_before_serving: false,
+            is_dry_run: false,
+        };
         let monitor = Box::new(Monitor::new(files.clone(), options, start)?);
         let mut history = HealFiles(files).history()?;
         let is_corrupted = self.start_process(node, start);
@@ -243,7 +248,6 @@ impl World {
             process.history = Some(history);
             let promoter = Promoter::default();
             self.start_task(node, HealingTask::Running { monitor, promoter, started_at: self.now });
-            self.publish_stored_standing(node);
         } else if is_corrupted && !matches!(start, Start::Forced) {
             self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
@@ -319,11 +323,6 @@ impl World {
                 self.step_startup_recovery(node, &query_round)
             }
             (Some(HealingTask::Recovery { .. }), None) => return self.start_recovery_round(node),
-            (Some(HealingTask::Running { .. }), Some(query_round))
-                if !query_round.has_queried_peers() =>
-            {
-                return self.continue_hash_check(node, query_round);
-            }
             (Some(HealingTask::Running { .. }), query_round) => {
                 self.step_monitor(node, query_round)
             }
@@ -391,45 +390,68 @@ impl World {
         Ok(())
     }
 
-    fn step_monitor(&mut self, node: usize, query_round: Option<QueryRound>) -> io::Result<()> {
-        let hash_check =
-            query_round.map(|query_round| self.hash_check(node, query_round)).transpose()?;
-        let is_hash_check = hash_check.is_some();
-        let standing = self.nodes[node].standing();
-        let operations = self.nodes[node].disk.operations();
+    /// Calls `call` with the monitor of a node that runs, and with its state.
+    fn with_monitor<T>(
+        &mut self,
+        node: usize,
+        call: impl FnOnce(&mut Monitor<MemDisk>, MemberState<'_>) -> T,
+    ) -> Option<T> {
         let Node { process: Some(process), healing, .. } = &mut self.nodes[node] else {
-            return Ok(());
+            return None;
         };
-        let Some(HealingTask::Running { monitor, started_at: since, .. }) = &mut healing.task
-        else {
-            return Ok(());
+        let Some(HealingTask::Running { monitor, started_at, .. }) = &mut healing.task else {
+            return None;
         };
-        let uptime = Duration::from_nanos(self.now - *since);
-        if !is_hash_check && std::mem::take(&mut healing.has_rejected_message) {
-            monitor.note_rejection(uptime);
-        }
-        let facts = MemberState {
+        let state = MemberState {
             releases: &std::collections::BTreeMap::new(),
-            uptime,
+            uptime: Duration::from_nanos(self.now - *started_at),
             time: Duration::from_nanos(self.now),
             history: process.history.as_ref().expect("a member that heals keeps its history"),
             cluster: process.applier.cluster(),
             alarms: &corrupt_alarms(process),
             reader: &process.reader,
         };
-        let actions = match hash_check {
-            Some(hash_check) => monitor.on_hash_check(facts, hash_check)?,
-            None => {
-                let pending = process.pending_snapshots.iter_mut().flat_map(std::mem::take);
-                pending.for_each(|message| monitor.hold_snapshot(message));
-                monitor.poll(facts)?.into_iter().collect()
+        Some(call(monitor, state))
+    }
+
+    fn poll_monitor(&mut self, node: usize) -> io::Result<Option<heal::Action>> {
+        self.publish_standing(node);
+        let host = &mut self.nodes[node];
+        let has_rejected_message = std::mem::take(&mut host.healing.has_rejected_message);
+        let pending = host.process.as_mut().and_then(|process| process.pending_snapshots.as_mut());
+        let snapshots = pending.map(std::mem::take).unwrap_or_default();
+        let polled = self.with_monitor(node, |monitor, state| {
+            if has_rejected_message {
+                monitor.note_rejection(state.uptime);
             }
-        };
-        if is_hash_check {
-            let result = monitor.last_result();
-            self.trace.log(self.now, || format!("m{node} has audited its data: {result:?}"));
+            snapshots.into_iter().for_each(|message| monitor.hold_snapshot(message));
+            monitor.poll(state)
+        });
+        let action = polled.transpose()?.flatten();
+        if action.is_none() {
+            self.start_due_comparison(node);
         }
-        self.publish_standing(node, standing);
+        Ok(action)
+    }
+
+    fn step_hash_check(&mut self, node: usize, round: QueryRound) -> io::Result<Vec<heal::Action>> {
+        let Some(mut check) = self.continue_comparison(node, round)? else { return Ok(Vec::new()) };
+        let actions =
+            self.with_monitor(node, |monitor, state| monitor.on_hash_check(state, &mut check));
+        let actions = actions.transpose()?.unwrap_or_default();
+        let result = self.nodes[node].monitor().and_then(|(monitor, _)| monitor.last_result());
+        self.trace.log(self.now, || format!("m{node} has audited its data: {result:?}"));
+        self.update_demand(node);
+        self.finish_comparison(node, Purpose::Newest, check.comparison.as_ref());
+        Ok(actions)
+    }
+
+    fn step_monitor(&mut self, node: usize, query_round: Option<QueryRound>) -> io::Result<()> {
+        let operations = self.nodes[node].disk.operations();
+        let actions = match query_round {
+            Some(query_round) => self.step_hash_check(node, query_round)?,
+            None => Vec::from_iter(self.poll_monitor(node)?),
+        };
         actions.into_iter().try_for_each(|action| self.perform_healing(node, action))?;
         self.check_healer(node);
         if self.nodes[node].disk.operations() != operations {
@@ -439,11 +461,10 @@ impl World {
     }
 
     fn perform_healing(&mut self, node: usize, action: heal::Action) -> io::Result<()> {
-        if !matches!(action, heal::Action::HashCheck(_) | heal::Action::Adopt(_)) {
+        if !matches!(action, heal::Action::Adopt(_)) {
             self.trace.log(self.now, || format!("m{node} is told by its monitor: {action:x?}"));
         }
         match action {
-            heal::Action::HashCheck(revisions) => self.start_hash_check(node, revisions),
             heal::Action::Adopt(other) => {
                 let process = self.nodes[node].process.iter_mut();
                 process

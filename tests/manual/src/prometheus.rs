@@ -15,7 +15,7 @@ const API: &str = "http://127.0.0.1:9090/api/v1";
 /// The manual's cluster has no standby, and no member with other data. The tests in
 /// `crates/etcd/tests/member` find the rules' metrics of these kinds.
 const ABSENT_METRICS: [&str; 3] =
-    ["etcd_server_standby_", "etcd_server_learner_data_differs", "etcd_server_data_outvoted"];
+    ["etcd_server_standby_", "etcd_server_learner_data_differs", "etcd_server_data_"];
 /// What Grafana would put in the place of the dashboard's variables.
 const VARIABLES: [(&str, &str); 3] =
     [("$job", "etcd"), ("$backup", "etcd-backup"), ("$__rate_interval", "1h")];

@@ -7,7 +7,7 @@ use cluster::hashes::majority;
 use super::{CheckResults, Cluster, Node, space};
 use crate::Severity::{Critical, Warning};
 use crate::alarm_cause;
-use crate::state::{Hashes, is_outvoted, parse_alarm};
+use crate::state::{Hashes, is_disputed, is_outvoted, parse_alarm};
 
 /// The status error that the quorum check reports.
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -16,6 +16,7 @@ const NO_MAJORITY_REMEDY: &str = "# No majority agrees. Save a snapshot of each 
 
 pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
+    let mut tie_evidence = Vec::new();
     for node in &cluster.reachable {
         let mut errors = Vec::new();
         for error in node.last.status.errors.iter().filter(|error| *error != NO_LEADER) {
@@ -32,12 +33,16 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 cluster.replacement_steps(node.member),
             );
         }
+        if is_disputed(node.observation) {
+            tie_evidence.extend(errors.drain(..).map(|error| format!("{}: {error}", node.name())));
+        }
         corrupted_pages(cluster, *node, &mut errors, results);
         for error in errors {
             let title = format!("{} needs an operator", node.name());
             results.add_finding(Warning, title, [error], [node.command("endpoint status")]);
         }
     }
+    tie(cluster, tie_evidence, results);
     for (kind, member_ids) in alarms {
         let mut evidence: Vec<String> = member_ids
             .iter()
@@ -75,6 +80,53 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
             remedy,
         );
     }
+}
+
+/// Reports the members that serve no keys until a further voter or the operator decides.
+fn tie(cluster: &Cluster<'_>, evidence: Vec<String>, results: &mut CheckResults) {
+    let stopped = cluster.reachable.iter().filter(|node| is_disputed(node.observation));
+    let names: Vec<_> = stopped.map(|node| node.name()).collect();
+    if names.is_empty() {
+        return;
+    }
+    let removal = |id: u64| cluster.command(&format!("member remove {id:x}"));
+    let mut steps =
+        vec!["# Keep all members running, and add none: a new member cannot decide.".to_owned()];
+    for absent in cluster.voters().filter(|voter| voter.observation.is_err()) {
+        steps.extend([
+            format!(
+                "# Start {} with its data, so that it decides. Only if that is lost, remove it:",
+                absent.name()
+            ),
+            format!("# {}", removal(absent.entry.id)),
+        ]);
+    }
+    steps.push(
+        "# If no voter can decide, save and compare the data, as docs/tasks/corrupt.md says:"
+            .to_owned(),
+    );
+    let voters = || cluster.reachable.iter().filter(|node| !node.member.entry.is_learner);
+    steps.extend(
+        voters().map(|node| node.command(&format!("snapshot save {:x}.db", node.member.entry.id))),
+    );
+    steps.push(
+        "# Then remove the wrong member while it runs. The others serve again by themselves."
+            .to_owned(),
+    );
+    steps.extend(
+        voters().map(|node| {
+            format!("# If {} is wrong: {}", node.name(), removal(node.member.entry.id))
+        }),
+    );
+    results.add_finding(
+        Critical,
+        format!(
+            "the voters have different data, and no majority decides: no keys are served by {}",
+            names.join(" and ")
+        ),
+        evidence,
+        cluster.newer_release_remedy().map_or(steps, |remedy| vec![remedy]),
+    );
 }
 
 fn no_space_cause(cluster: &Cluster<'_>, id: u64) -> Option<String> {
@@ -196,8 +248,10 @@ fn report_difference<T: PartialEq>(
             member.is_some_and(|member| member.observation.as_ref().is_ok_and(is_outvoted))
         };
         let mut serving = values.iter().filter(|(id, _)| !is_stopped(*id)).map(|(_, value)| value);
-        // The check of the alarms has the steps for a member that has stopped serving.
-        if serving.next().is_some_and(|first| serving.all(|value| value == first)) {
+        // The check of the alarms has the steps for members that have stopped serving.
+        if serving.next().is_some_and(|first| serving.all(|value| value == first))
+            || cluster.reachable.iter().any(|node| is_disputed(node.observation))
+        {
             return true;
         }
         results.add_finding(

@@ -35,6 +35,7 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
         } else if member.entry.is_learner
             && standby::is_standby(member) != Some(true)
             && !member.observation.as_ref().is_ok_and(crate::state::is_outvoted)
+            && !member.observation.as_ref().is_ok_and(crate::state::is_disputed)
         {
             let promotion = cluster.command(&format!("member promote {id:x}"));
             let remedy = match standby::is_standby(member) {

@@ -839,3 +839,18 @@ fn a_member_with_wrong_data_is_replaced_only_if_the_quorum_can_spare_it() {
         assert!(findings.iter().all(|finding| !finding.summary.contains("m2 is a learner")));
     }
 }
+
+#[test]
+fn a_tie_names_both_sides_and_the_voter_that_could_decide() {
+    let mut state = cluster_of("vvV");
+    for id in [1, 2] {
+        let observation = member(&mut state, id).observation.as_mut().expect("observed");
+        observation.last.metrics = parse_metrics("etcd_server_data_disputed 1");
+    }
+    let remedy = finding_about(&state, "no keys are served by m1 and m2").remedy;
+    for step in ["Start m3", "member remove 3", "snapshot save 1.db", "If m2 is wrong"] {
+        assert!(remedy.contains(step), "{remedy}");
+    }
+    let mut commands = remedy.lines().filter(|line| !line.starts_with('#'));
+    assert!(commands.all(|line| !line.contains("member remove")), "{remedy}");
+}

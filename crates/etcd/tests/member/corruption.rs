@@ -34,6 +34,19 @@ pub(crate) fn log_altered_values(server: &Server) {
     eventually("the transaction", || client.call::<pb::TxnResponse>("KV/Txn", &txn).is_ok());
 }
 
+/// Waits until a member has stored that a majority has confirmed this revision.
+pub(crate) fn await_confirmation(data: &Path, revision: usize) {
+    eventually("a stored confirmation", || {
+        let text = std::fs::read_to_string(data.join("member/comparison")).unwrap_or_default();
+        text.contains(&format!(" -1 {revision} "))
+    });
+}
+
+/// Removes the confirmed hash of a stopped member, if it has one, so that it cannot decide a tie.
+pub(crate) fn forget_confirmation(data: &Path) {
+    std::fs::write(data.join("member/comparison"), "").expect("a file");
+}
+
 /// Changes the value of each key in a database that is not in use.
 pub(crate) fn alter(data: &Path) {
     let path = data.join("member/snap/db");
@@ -161,6 +174,83 @@ fn the_wal_decides_a_tie() {
         assert_stopped(cluster.server(altered));
         cluster.put(running[1], "written");
     }
+}
+
+/// Three members, of which the last has stopped. The second has other data and is stopped too, and
+/// its WAL does not show that.
+fn altered_without_trace(name: &str) -> (Cluster, [u64; 3]) {
+    let mut cluster = Cluster::start(name, 3, &[]);
+    cluster.put(0, "k1");
+    log_altered_values(cluster.server(0));
+    cluster.agree();
+    let ids = [0, 1, 2].map(|number| cluster.id(number));
+    cluster.stop(1);
+    cluster.restart(1);
+    await_confirmation(&cluster.data(1), 2);
+    (1..3).for_each(|number| cluster.stop(number));
+    alter(&cluster.data(1));
+    (cluster, ids)
+}
+
+fn assert_tied(server: &Server) {
+    const REASON: &str = "no majority decides";
+    let client = server.client();
+    eventually("the tie", || client.status().errors.iter().any(|error| error.contains(REASON)));
+    for failure in [client.get(b"k1").err(), client.put(b"k1", b"v").err()] {
+        let is_refused =
+            matches!(&failure, Some(Failure::Status(14, text)) if text.contains(REASON));
+        assert!(is_refused, "{failure:?}");
+    }
+    assert!(server.page_with("/readyz", 503).contains(REASON));
+    eventually("the metric", || {
+        server.metrics().keys().any(|name| name.starts_with("etcd_server_data_disputed"))
+    });
+}
+
+fn assert_serves(server: &Server) {
+    let value = eventually("a read", || server.client().get(b"k1").ok());
+    assert_eq!(value.as_deref(), Some(&b"v"[..]));
+}
+
+#[test]
+fn a_confirmed_hash_decides_a_tie() {
+    let (mut cluster, _) = altered_without_trace("tie-confirmed");
+    cluster.run(1, 3);
+    assert_stopped(cluster.server(1));
+    assert_serves(cluster.server(0));
+}
+
+#[test]
+fn an_open_tie_stops_both_members_until_the_third_returns() {
+    let (mut cluster, _) = altered_without_trace("tie-third");
+    forget_confirmation(&cluster.data(1));
+    cluster.run(1, 3);
+    (0..2).for_each(|number| assert_tied(cluster.server(number)));
+    cluster.run(2, 3);
+    assert_stopped(cluster.server(1));
+    [0, 2].into_iter().for_each(|number| assert_serves(cluster.server(number)));
+}
+
+#[test]
+fn the_operator_decides_an_open_tie_by_removing_members() {
+    let (mut cluster, ids) = altered_without_trace("tie-operator");
+    forget_confirmation(&cluster.data(1));
+    cluster.run(1, 3);
+    (0..2).for_each(|number| assert_tied(cluster.server(number)));
+    for id in [ids[2], ids[1]] {
+        assert_tied(cluster.server(0));
+        eventually("the removal", || {
+            let request = pb::MemberRemoveRequest { id };
+            let client = cluster.server(0).client();
+            let _ = client.call::<pb::MemberRemoveResponse>("Cluster/MemberRemove", &request);
+            let request = pb::MemberListRequest::default();
+            let list = client.call::<pb::MemberListResponse>("Cluster/MemberList", &request);
+            list.is_ok_and(|list| list.members.iter().all(|member| member.id != id))
+        });
+    }
+    assert_serves(cluster.server(0));
+    let log = cluster.take(0).quit().log();
+    assert!(log.contains(&format!(r#""differing-voters":"n1 ({:x})""#, ids[1])), "{log}");
 }
 
 #[test]

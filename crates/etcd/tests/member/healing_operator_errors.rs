@@ -10,7 +10,7 @@ use prost::Message as _;
 use testkit::etcd::{Cluster, Launch, Server, refused};
 use testkit::{copy_dir, eventually};
 
-use crate::corruption::{alter, assert_stopped};
+use crate::corruption::{alter, assert_stopped, await_confirmation};
 use crate::healing::{KEYS, assert_copied, assert_logged, assert_replaced, empty, filled};
 use crate::support::add_member;
 
@@ -215,10 +215,7 @@ fn a_healthy_member_keeps_its_data_and_its_vote_against_two_with_the_same_corrup
     // This startup confirms the data with all keys.
     cluster.run(2, 3);
     let id = cluster.id(2);
-    eventually("a stored confirmation", || {
-        let journal = fs::read_to_string(cluster.data(2).join("member/self-heal")).ok()?;
-        journal.contains(&format!(",-1,{}]", KEYS + 1)).then_some(())
-    });
+    await_confirmation(&cluster.data(2), KEYS + 1);
     (0..3).for_each(|number| drop(cluster.take(number).terminate()));
     (0..2).for_each(|number| alter(&cluster.data(number)));
     start_all(&mut cluster, &[0, 1]);

@@ -7,7 +7,7 @@ use testkit::{eventually, http_with};
 
 use crate::auth::{add_users, enable, login};
 use crate::checksums::{fill, flip_value, flush, unavailable, value};
-use crate::corruption::{alter, log_altered_values};
+use crate::corruption::{alter, await_confirmation, forget_confirmation, log_altered_values};
 use crate::healing_operator_errors::{alarm, start_all};
 
 const KEYS: usize = 40;
@@ -42,14 +42,11 @@ fn assert_intact(cluster: &Cluster, ids: [u64; 3]) {
     assert_eq!(cluster.server(0).client().get(b"20"), Ok(Some(value(20).into())));
 }
 
-/// Restarts a member until its journal has a confirmed hash of all keys.
+/// Restarts a member until it has stored a confirmed hash of all keys.
 fn confirm(cluster: &mut Cluster, number: usize) {
     cluster.stop(number);
     cluster.restart(number);
-    eventually("a stored confirmation", || {
-        let journal = fs::read_to_string(cluster.data(number).join("member/self-heal")).ok()?;
-        journal.contains(&format!(",-1,{}]", KEYS + 1)).then_some(())
-    });
+    await_confirmation(&cluster.data(number), KEYS + 1);
 }
 
 #[test]
@@ -213,8 +210,7 @@ fn in_an_open_tie_no_member_takes_the_data_of_either_side() {
     log_altered_values(cluster.server(1));
     stop_all(&mut cluster);
     alter(&cluster.data(1));
-    // Without its journal, the member has no confirmed hash.
-    fs::remove_file(cluster.data(1).join("member/self-heal")).expect("removed");
+    forget_confirmation(&cluster.data(1));
     let database = cluster.data(2).join("member/snap/db");
     let moved = cluster.data(2).join("db");
     fs::rename(&database, &moved).expect("moved");
@@ -228,7 +224,8 @@ fn in_an_open_tie_no_member_takes_the_data_of_either_side() {
     fs::rename(&moved, &database).expect("moved");
     cluster.run(2, 3);
     assert_eq!([0, 2].map(|number| cluster.id(number)), [ids[0], ids[2]]);
-    assert_eq!(cluster.server(2).client().get(b"20"), Ok(Some(value(20).into())));
+    let read = eventually("a read", || cluster.server(2).client().get(b"20").ok());
+    assert_eq!(read, Some(value(20).into()));
 }
 
 #[test]
@@ -240,7 +237,7 @@ fn in_a_tie_a_voter_that_lags_gets_no_snapshot() {
     log_altered_values(cluster.server(1));
     stop_all(&mut cluster);
     alter(&cluster.data(1));
-    fs::remove_file(cluster.data(1).join("member/self-heal")).expect("removed");
+    forget_confirmation(&cluster.data(1));
     start_all(&mut cluster, &[0, 1]);
     let leader = cluster.server(cluster.leader());
     assert!(alarm(leader).contains("none has a majority"));

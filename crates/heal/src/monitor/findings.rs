@@ -3,21 +3,17 @@
 
 use std::io;
 
-use cluster::Cluster;
+use cluster::{Cluster, PeerRelease};
 use known_bugs::known_bug;
 use platform::Disk;
-use replica::comparison::{Verdict, find_unlogged_put};
+use replica::comparison::{Comparison, Verdict};
 
 use super::{Action, Alarm, MemberState, Monitor, RESUME_BACKOFF, RESUME_DOUBLINGS_MAX};
-use crate::hash_check::may_change_by_compaction;
 use crate::peer_report::{LocalState, Relation};
 use crate::{Blocker, HashCheck, HashCheckResult, LastHashCheck, LearnerLimit, Loss};
 
-const NO_MAJORITY_ALARM: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
-                        damaged members with `etcdctl endpoint hashkv --cluster --rev REVISION` and a backup. Remove each with \
-                        `etcdctl member remove` while it still runs, and then add it again with an empty data directory";
-const HASH_CHANGED: &str = "revisions that an audit has confirmed have another hash now";
-const UNLOGGED_PUT: &str = "it has a value that its WAL does not have";
+const NO_MAJORITY_ALARM: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, run \
+                        `etcdctl doctor`, and follow docs/tasks/corrupt.md";
 const DRY_RUN_ADVICE: &str =
     "with --self-heal and no dry run, this member would now be repaired or replaced";
 const JOURNAL_UNWRITABLE: &str = "this member cannot write its journal, so it cannot heal yet. Free some space on its disk, or repair the disk";
@@ -27,31 +23,69 @@ impl<D: Disk> Monitor<D> {
     /// Takes the findings of a hash check. A successor serves and votes only when its verification
     /// is on the disk, so data that has served is never taken for an unverified copy.
     ///
+    /// This may set [`Comparison::ruling`]. The comparator takes the comparison afterwards, and
+    /// before the actions are performed.
+    ///
     /// # Errors
     /// As [`Monitor::poll`].
     pub fn on_hash_check(
         &mut self,
         state: MemberState<'_>,
-        mut hash_check: HashCheck,
+        hash_check: &mut HashCheck,
     ) -> io::Result<Vec<Action>> {
+        self.add_other_corruption(state, hash_check);
+        let actions = self.act(state, hash_check)?;
+        let ruling = match self.last_result() {
+            _ if self.is_correct_minority => Some(Verdict::Confirmed),
+            Some(HashCheckResult::Confirmed) => Some(Verdict::Confirmed),
+            Some(HashCheckResult::Outvoted | HashCheckResult::Diverged) => Some(Verdict::Outvoted),
+            // A corrupted page is no reason to stop serving, since reads detect it.
+            _ => None,
+        };
+        if let Some(comparison) = &mut hash_check.comparison {
+            let verdict = comparison.verdict(state.cluster);
+            comparison.ruling = ruling.filter(|ruling| *ruling != verdict);
+        }
+        Ok(actions)
+    }
+
+    /// Takes a comparison of the hashes that a compaction has recorded. It confirms the data in
+    /// place of a hash check if the majority needs members of etcd, which hash no large database.
+    pub fn on_compaction(&mut self, state: MemberState<'_>, comparison: &Comparison) {
+        let is_etcd = |release: &PeerRelease| matches!(release, PeerRelease::Other(_));
+        if state.releases.values().any(is_etcd)
+            && self.last_result() == Some(HashCheckResult::Unknown)
+            && comparison.verdict(state.cluster) == Verdict::Confirmed
+            && self.alarm.is_none()
+            && !self.is_verifying()
+        {
+            self.journal.desired.meta.has_known_origin = true;
+            self.record_result(state, comparison.local.revision, HashCheckResult::Confirmed);
+        }
+    }
+
+    fn record_result(&mut self, state: MemberState<'_>, revision: i64, result: HashCheckResult) {
+        self.status.last_hash_check = Some(LastHashCheck { time: state.time, revision, result });
+        *self.status.hash_checks.entry(result).or_default() += 1;
+    }
+
+    fn act(&mut self, state: MemberState<'_>, hash_check: &HashCheck) -> io::Result<Vec<Action>> {
         let cluster = state.cluster;
-        self.add_other_corruption(state, &mut hash_check);
-        let local_state = self.local_state(&hash_check);
+        let local_state = self.local_state(hash_check);
         let was_healthy = self.is_sound();
-        let mut result = self.evaluate(&hash_check, &local_state, cluster);
+        let mut result = self.evaluate(hash_check, &local_state, cluster);
         self.is_correct_minority = result == HashCheckResult::Outvoted
             && !was_healthy
-            && self.is_proven_correct(&hash_check, cluster);
+            && self.is_proven_correct(hash_check, cluster);
         let is_unproven = result == HashCheckResult::Outvoted
             && !self.is_verifying()
             && hash_check.lacks_proof_from_healthy_voters(&local_state, cluster);
         if self.is_correct_minority || is_unproven {
             result = HashCheckResult::Diverged;
         }
-        let last = LastHashCheck { time: state.time, revision: self.revision, result };
-        self.status.last_hash_check = Some(last);
-        *self.status.hash_checks.entry(result).or_default() += 1;
-        self.update_standing(result);
+        let revision =
+            hash_check.hash().map_or(state.reader.current_revision(), |hash| hash.revision);
+        self.record_result(state, revision, result);
 
         if result < HashCheckResult::Disputed {
             self.journal.desired.meta.copies = 0;
@@ -61,7 +95,7 @@ impl<D: Disk> Monitor<D> {
         let is_isolated =
             !hash_check.is_current && hash_check.diverged_voters(cluster).next().is_some();
         if is_isolated
-            && self.can_adopt_other_history(state, &hash_check)
+            && self.can_adopt_other_history(state, hash_check)
             && self.journal.can_record_loss(state.uptime)
         {
             self.journal.desired.meta.resumptions =
@@ -75,17 +109,17 @@ impl<D: Disk> Monitor<D> {
                 self.alarm = Some(Blocker::OtherHistory.into());
             }
             HashCheckResult::Unknown => {}
-            HashCheckResult::Confirmed => actions = self.on_confirmed(state, &hash_check),
+            HashCheckResult::Confirmed => actions = self.on_confirmed(state, hash_check),
             HashCheckResult::Disputed => {
                 self.alarm = Some(Alarm { text: NO_MAJORITY_ALARM.to_owned(), blocker: None });
             }
-            HashCheckResult::Diverged => self.on_diverged(&hash_check, &local_state, cluster),
+            HashCheckResult::Diverged => self.on_diverged(hash_check, &local_state, cluster),
             // Only a second such result stops the member, because the hash of an etcd member can be
             // wrong during a compaction.
             HashCheckResult::Outvoted | HashCheckResult::Corrupted if was_healthy => {}
             HashCheckResult::Outvoted | HashCheckResult::Corrupted => {
-                let reason = self.describe_corruption(&hash_check);
-                let blocker = self.stop_blocker(state, &hash_check, &local_state);
+                let reason = self.describe_corruption(hash_check);
+                let blocker = self.stop_blocker(state, hash_check, &local_state);
                 let advice = match blocker {
                     None if self.options.is_dry_run => DRY_RUN_ADVICE,
                     None if self.journal.can_record_loss(state.uptime) => {
@@ -101,59 +135,23 @@ impl<D: Disk> Monitor<D> {
             self.journal.desired.meta.has_known_origin = false;
         }
         actions.extend(self.snapshots.release(
-            &hash_check,
+            hash_check,
             &local_state,
             result,
             self.is_correct_minority,
             cluster,
         ));
-        self.schedule_hash_check(state.uptime, result, was_healthy);
         self.update_journal(state)?;
         Ok(actions)
     }
 
-    /// A member with other data than the majority serves no clients, whether or not it can be
-    /// repaired. A corrupted page is no reason for that, since reads detect it.
-    fn update_standing(&mut self, result: HashCheckResult) {
-        let verdict = match result {
-            HashCheckResult::Confirmed => Verdict::Confirmed,
-            HashCheckResult::Diverged if self.is_correct_minority || self.was_correct_minority => {
-                Verdict::Confirmed
-            }
-            HashCheckResult::Corrupted if self.is_corrupted => Verdict::Unknown,
-            HashCheckResult::Unknown => Verdict::Unknown,
-            HashCheckResult::Disputed => Verdict::Disputed,
-            HashCheckResult::Outvoted | HashCheckResult::Diverged | HashCheckResult::Corrupted => {
-                Verdict::Outvoted
-            }
-        };
-        self.comparator.record(verdict);
-        // The next hash check tries again, and a disk that takes no file also fails the journal.
-        let _ = self.marker.update(self.comparator.standing());
-    }
-
-    /// Adds corruption that was detected outside a hash check, by a change of a confirmed hash, or
-    /// in a tie by the WAL.
+    /// Adds corruption that was detected outside a hash check, or in a tie by the member's files.
     fn add_other_corruption(&mut self, state: MemberState<'_>, hash_check: &mut HashCheck) {
-        let other_corruption = self.corruption_outside_hash_checks(state);
-        if hash_check.damage.is_none() {
-            hash_check.damage = other_corruption.map(str::to_owned);
-        }
-        self.is_corrupted = hash_check.damage.is_some();
-        let result = hash_check.evaluate(state.cluster);
-        let is_undecided = matches!(result, HashCheckResult::Unknown | HashCheckResult::Disputed);
-        if is_undecided && self.confirmed_hash().is_some_and(|hash| hash_check.has_changed(hash)) {
-            hash_check.damage = Some(HASH_CHANGED.to_owned());
-        } else if result == HashCheckResult::Disputed && self.has_unlogged_put(state, hash_check) {
-            hash_check.damage = Some(UNLOGGED_PUT.to_owned());
-        }
-    }
-
-    fn has_unlogged_put(&self, state: MemberState<'_>, hash_check: &HashCheck) -> bool {
-        let applied = state.history.last_index().max(hash_check.own.index);
-        let find =
-            |revision| find_unlogged_put(self.marker.files(), state.reader, revision, applied);
-        hash_check.hashes.first().and_then(|hash| find(hash.revision)).is_some()
+        let other_corruption = self.corruption_outside_hash_checks(state).map(str::to_owned);
+        let damage = hash_check.damage.take().or(other_corruption);
+        self.is_corrupted = damage.is_some();
+        let flaw = hash_check.comparison.as_ref().and_then(|comparison| comparison.flaw);
+        hash_check.damage = damage.or(flaw.map(|flaw| flaw.to_string()));
     }
 
     /// Whether voters of another history have all of this member's data, so that it can give way to
@@ -161,7 +159,7 @@ impl<D: Disk> Monitor<D> {
     /// decide otherwise after the stop, so each such stop doubles the time for which the member
     /// must have run.
     fn can_adopt_other_history(&self, state: MemberState<'_>, hash_check: &HashCheck) -> bool {
-        let hash = hash_check.hashes.first().copied();
+        let hash = hash_check.hash();
         let matching_voters =
             hash_check.diverged_voters(state.cluster).filter(|peer| peer.has_hash(hash)).count();
         let has_enough_matching = state.cluster.is_quorum(matching_voters)
@@ -181,7 +179,7 @@ impl<D: Disk> Monitor<D> {
         LocalState {
             index: hash_check.own.index,
             history: &hash_check.own.history,
-            hash: hash_check.hashes.first().copied(),
+            hash: hash_check.hash(),
             has_known_origin: meta.has_known_origin,
             default_relation: if is_presumed { Relation::Contains } else { Relation::Unknown },
         }
@@ -213,7 +211,7 @@ impl<D: Disk> Monitor<D> {
     /// Others know it if a confirmed hash has changed only on the other side.
     fn is_proven_correct(&self, hash_check: &HashCheck, cluster: &Cluster) -> bool {
         (self.is_verifying() && hash_check.own.history.is_from_start())
-            || self.confirmed_hash().is_some_and(|hash| hash_check.is_outvoted_on(hash, cluster))
+            || hash_check.has_majority_changed(cluster)
     }
 
     fn on_confirmed(&mut self, state: MemberState<'_>, hash_check: &HashCheck) -> Vec<Action> {
@@ -222,12 +220,6 @@ impl<D: Disk> Monitor<D> {
         let meta = &mut self.journal.desired.meta;
         meta.has_known_origin = true;
         meta.confirmed_term = hash_check.own.history.last_term();
-        let stable_hash = hash_check
-            .hashes
-            .first()
-            .filter(|hash| !may_change_by_compaction(state.reader, **hash));
-        meta.confirmed_hash =
-            stable_hash.map(|hash| (hash.hash, hash.compact_revision, hash.revision));
         meta.resumptions = 0;
         if meta.is_provisional
             && let Some(replacement) = &mut meta.last_replacement
@@ -238,7 +230,8 @@ impl<D: Disk> Monitor<D> {
         // Of two histories that contradict each other over the same data, that of the lower ID
         // prevails, if both members follow a leader. The hashes say nothing about changes since the
         // hash check began.
-        let is_unchanged = state.reader.current_revision() == self.revision;
+        let is_unchanged =
+            hash_check.hash().is_some_and(|hash| hash.revision == state.reader.current_revision());
         let local_id = state.cluster.local_id();
         let adoptable_peers = hash_check.peers_with_same_hash().filter(|(id, report)| {
             let prevails =

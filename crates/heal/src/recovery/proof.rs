@@ -22,7 +22,7 @@ impl<D: Disk> StartupRecovery<D> {
         else {
             return;
         };
-        for response in round.peer_responses.values_mut().flat_map(|peer| &mut peer.hashes) {
+        for response in round.peer_responses.values_mut().map(|peer| &mut peer.hash) {
             if *response == Some(PeerHash::Known(compacted)) {
                 *response = Some(PeerHash::Known(local_hash));
             }

@@ -165,7 +165,6 @@ impl<D: Disk> StartupRecovery<D> {
         for report in peers_with_same_hash.filter_map(|peer| peer.peer_report.as_ref()) {
             meta.history.adopt(&report.history);
         }
-        meta.confirmed_hash = None;
         meta.copies += 1;
         meta.repairs.databases = meta.repairs.databases.saturating_add(1);
         self.start_repaired()

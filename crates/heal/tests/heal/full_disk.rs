@@ -27,7 +27,8 @@ fn poll_later(running: &mut RunningMember) {
 /// Whether a new process takes the origin of the data as known.
 fn has_known_origin(files: &DataDir<MemDisk>) -> bool {
     let files = DataDir { disk: files.disk.crashed(), ..files.clone() };
-    !RunningMember::new(files).monitor.must_hear_all()
+    let journal = files.read(StateFile::Journal).expect("a disk").unwrap_or_default();
+    String::from_utf8_lossy(&journal).contains(r#""has_known_origin":true"#)
 }
 
 #[test]

@@ -17,6 +17,7 @@ use mvcc::KvHash;
 use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
 use replica::boot::Start;
+use replica::comparison::{Comparison, Flaw, Response, Standing, Verdict};
 use replica::data_dir::{DataDir, StateFile};
 use replica::survey::{Access, Locked};
 
@@ -120,7 +121,7 @@ fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
 }
 
 fn peer_report(is_current: bool, hash: PeerHash) -> PeerResponses {
-    PeerResponses { is_current, peer_report: None, hashes: vec![Some(hash)] }
+    PeerResponses { is_current, peer_report: None, hash: Some(hash) }
 }
 
 /// A round in which the members 2 and 3 list [`cluster`], and give this response.
@@ -135,8 +136,19 @@ fn round_with(response: &PeerResponses) -> Round {
 
 /// A hash check of a current member that has one hash.
 fn check_of(hash: KvHash, peers: impl IntoIterator<Item = (u64, PeerResponses)>) -> HashCheck {
-    let peer_responses = peers.into_iter().collect();
-    HashCheck { is_current: true, hashes: vec![hash], peer_responses, ..HashCheck::default() }
+    let mut comparison = Comparison::of(hash);
+    comparison.record_read(&empty_store());
+    let peer_responses = std::collections::BTreeMap::from_iter(peers);
+    let response = |peer: &PeerResponses| Response::new(peer.hash, peer.is_current);
+    comparison.responses.extend(peer_responses.iter().map(|(id, peer)| (*id, response(peer))));
+    let comparison = Some(comparison);
+    HashCheck { is_current: true, comparison, peer_responses, ..HashCheck::default() }
+}
+
+fn empty_store() -> mvcc::Reader {
+    let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
+    let (mut backend, _committer) = opened.expect("a backend");
+    mvcc::Store::restore(&mut backend).expect("a store").0.reader()
 }
 
 #[test]
@@ -331,12 +343,10 @@ struct RunningMember {
 
 impl RunningMember {
     fn new(files: DataDir<MemDisk>) -> Self {
-        let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
-        let (mut backend, _committer) = opened.expect("a backend");
-        let (store, _) = mvcc::Store::restore(&mut backend).expect("a store");
-        let options = MonitorOptions { interval: TIMEOUT, is_dry_run: false };
+        let options =
+            MonitorOptions { interval: None, checks_before_serving: false, is_dry_run: false };
         let monitor = Monitor::new(files, options, &Start::Ordinary).expect("a monitor");
-        Self { monitor, reader: store.reader() }
+        Self { monitor, reader: empty_store() }
     }
 
     fn with_facts<T>(
@@ -366,18 +376,15 @@ impl RunningMember {
         self.with_facts(Monitor::poll).expect("a poll");
     }
 
-    fn on_hash_check(&mut self, hash_check: HashCheck) -> Vec<Action> {
-        self.with_facts(|monitor, facts| monitor.on_hash_check(facts, hash_check))
+    fn on_hash_check(&mut self, mut hash_check: HashCheck) -> Vec<Action> {
+        self.with_facts(|monitor, facts| monitor.on_hash_check(facts, &mut hash_check))
             .expect("a journal")
     }
 
     /// Runs a hash check in a term. Each peer is current or not, and has a hash. Returns whether
     /// the member stops.
     fn hash_check(&mut self, term: u64, peers: [(bool, u32); 2]) -> bool {
-        // The corruption is in a later revision. A change in the confirmed one would show that the
-        // others are wrong.
-        let revision = if peers == [(true, 5); 2] { 9 } else { 10 };
-        let hash = |hash| KvHash { hash, compact_revision: 0, revision };
+        let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
         let mut local = PeerReport { index: 20, ..PeerReport::default() };
         local.history.start_at(EntryId { term, index: 20 }, 9);
         let peers = peers.map(|(is_current, remote)| {
@@ -394,22 +401,38 @@ impl RunningMember {
 }
 
 #[test]
-fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
+fn a_tie_is_decided_against_the_member_that_has_found_a_flaw() {
     let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-    for (local, is_other_healthy, expected_result) in [
-        (6, true, HashCheckResult::Corrupted),
-        (5, false, HashCheckResult::Unknown),
-        (5, true, HashCheckResult::Disputed),
+    for (flaw, other_standing, expected_result) in [
+        (Some(Flaw::ChangedHash(9)), Standing::Sound, HashCheckResult::Corrupted),
+        (None, Standing::Outvoted, HashCheckResult::Unknown),
+        (None, Standing::Sound, HashCheckResult::Disputed),
     ] {
         let mut running = RunningMember::new(stopped_files(None));
-        running.hash_check(2, [(true, 5), (true, 5)]);
-        let report = PeerReport { is_sound: is_other_healthy, ..PeerReport::default() };
-        let other = PeerResponses {
-            peer_report: Some(report),
-            ..peer_report(true, PeerHash::Known(hash(7)))
-        };
-        running.on_hash_check(check_of(hash(local), [(2, other)]));
+        let mut check = check_of(hash(5), [(2, peer_report(true, PeerHash::Known(hash(7))))]);
+        let comparison = check.comparison.as_mut().expect("a comparison");
+        comparison.flaw = flaw;
+        comparison.responses.values_mut().for_each(|peer| peer.standing = other_standing);
+        running.on_hash_check(check);
         assert_eq!(running.monitor.last_result(), Some(expected_result));
+    }
+}
+
+#[test]
+fn a_member_keeps_serving_against_a_majority_whose_confirmed_hash_has_changed() {
+    let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
+    for (confirmed, verdict) in [(5, Verdict::Confirmed), (6, Verdict::Outvoted)] {
+        let mut running = RunningMember::new(stopped_files(None));
+        running
+            .on_hash_check(check_of(hash(5), [(2, peer_report(true, PeerHash::Known(hash(5))))]));
+        let peers = [2, 3].map(|id| (id, peer_report(true, PeerHash::Known(hash(6)))));
+        let mut check =
+            HashCheck { confirmed_hash: Some(hash(confirmed)), ..check_of(hash(5), peers) };
+        running.on_hash_check(check.clone());
+        running
+            .with_facts(|monitor, facts| monitor.on_hash_check(facts, &mut check))
+            .expect("a disk");
+        assert_eq!(check.comparison.map(|it| it.verdict(&cluster())), Some(verdict));
     }
 }
 
@@ -467,7 +490,8 @@ fn a_corrupted_voter_does_not_prove_that_the_healthy_ones_have_all_data() {
         let hash_check = HashCheck { own: local.clone(), ..check_of(hash(5), peers) };
         for _ in 0..2 {
             let actions = running.with_facts(|monitor, facts| {
-                monitor.on_hash_check(MemberState { cluster: &five, ..facts }, hash_check.clone())
+                monitor
+                    .on_hash_check(MemberState { cluster: &five, ..facts }, &mut hash_check.clone())
             });
             assert!(
                 !actions.expect("a journal").iter().any(|item| matches!(item, Action::Stop(..)))
@@ -606,7 +630,7 @@ fn a_snapshot_waits_for_some_more_hash_checks_if_a_voter_is_there_to_compare() {
         let mut running = RunningMember::new(stopped_files(None));
         let sent = (0..9).position(|_| {
             running.monitor.hold_snapshot(raft::Message { to: 3, ..raft::Message::default() });
-            let peers = [(2, peer_report(is_third_current, PeerHash::Compacted))];
+            let peers = [(2, PeerResponses { is_current: is_third_current, ..Default::default() })];
             let hash = KvHash { hash: 5, compact_revision: 0, revision: 9 };
             let actions = running.on_hash_check(check_of(hash, peers));
             actions.iter().any(|action| matches!(action, Action::SendSnapshot(_)))

@@ -67,21 +67,3 @@ fn a_member_without_a_wal_is_replaced_beside_members_that_have_compacted_the_sam
         assert_eq!(matches!(step, Ok(Step::Propose { .. })), is_replaced, "{step:?}");
     }
 }
-
-#[test]
-fn a_compaction_at_the_confirmed_revision_is_no_corruption() {
-    let files = empty_files();
-    let mut database = Database::new(&files);
-    let mut running =
-        RunningMember { reader: database.store.reader(), ..RunningMember::new(files) };
-    let mut hash_check = |hash, voters: &[u64]| {
-        let peers = voters.iter().map(|id| (*id, peer_report(true, PeerHash::Known(hash))));
-        running.on_hash_check(check_of(hash, peers));
-        running.monitor.last_result()
-    };
-    assert_eq!(hash_check(database.hash(), &[2, 3]), Some(HashCheckResult::Confirmed));
-    database.compact(3);
-    database.put();
-    database.compact(4);
-    assert_eq!(hash_check(database.hash(), &[]), Some(HashCheckResult::Unknown));
-}

@@ -5,16 +5,19 @@
 //! recorded, which costs nothing.
 //!
 //! etcd applies no entry while it computes a hash. So a member of etcd is asked only for a hash
-//! that it has recorded, unless the database is [small](SMALL_BYTES) and its vote is needed.
+//! that it has recorded, unless its vote is needed: to decide a difference that has been found, or
+//! for a majority if the database is [small](SMALL_BYTES).
+
+mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::hashes::revision_to_ask;
 use cluster::{Cluster, PeerRelease};
-use mvcc::Reader;
+use mvcc::{KvHash, Reader};
 
-use super::{Comparison, Standing, Verdict};
+use super::{Confirmation, Memory, Standing, Verdict};
 
 /// The shortest interval between routine comparisons.
 const INTERVAL_MIN: Duration = Duration::from_secs(60);
@@ -26,8 +29,8 @@ const SMALL_BYTES: u64 = 4 << 20;
 const COMPACTION_DELAY: Duration = Duration::from_secs(5);
 /// The minimum delay before a comparison is repeated.
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
-/// After this many retries without a result, the data no longer counts as unverified.
-const UNVERIFIED_RETRIES: u32 = 2;
+/// How many times that delay doubles while the member waits for a verdict.
+const URGENT_DOUBLINGS_MAX: u32 = 4;
 
 /// The state of the member at the moment.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +43,8 @@ pub struct LocalView<'a> {
     pub releases: &'a BTreeMap<u64, PeerRelease>,
     /// The number of other members that are connected.
     pub connected: usize,
+    /// The applied index, from no later than the present revision of the store.
+    pub applied: u64,
     /// The store.
     pub reader: &'a Reader,
     /// The bytes of the database that are in use.
@@ -64,11 +69,22 @@ impl LocalView<'_> {
     }
 
     /// The time between routine comparisons. Each of them makes all members hash.
-    #[must_use]
-    pub fn interval(&self) -> Duration {
+    fn interval(&self) -> Duration {
         let bytes = self.database_bytes.saturating_mul(self.cluster.members().len() as u64);
         Duration::from_secs(bytes / HASHED_BYTES_PER_SEC).max(INTERVAL_MIN)
     }
+}
+
+/// What self-healing asks of the comparisons.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Demand {
+    /// Whether a comparison of the newest revision must begin now.
+    pub is_due: bool,
+    /// Whether a repair or a start waits for a verdict. Comparisons then follow each other closely,
+    /// and members of etcd take part.
+    pub is_urgent: bool,
+    /// The time between routine comparisons, if the operator has set it.
+    pub interval: Option<Duration>,
 }
 
 /// Which hash a comparison uses.
@@ -111,6 +127,19 @@ pub struct Comparator {
     /// The last verdict against the member, until a majority confirms its data. Only a repeated
     /// verdict counts, because a hash of etcd can be wrong during a compaction.
     suspicion: Option<Verdict>,
+    /// How many times that verdict has been repeated.
+    repeats: u32,
+    /// The voters on the other side of a tie. Each stays one until it agrees, is outvoted or is
+    /// removed, so that its absence decides nothing.
+    opponents: BTreeSet<u64>,
+    /// Whether one of them has responded in the last comparison.
+    is_opposed: bool,
+    confirmation: Option<Confirmation>,
+    demand: Option<Demand>,
+    /// The applied index when the running comparison was planned.
+    planned_at: Option<u64>,
+    /// The number of consecutive comparisons without a result.
+    inconclusive: u32,
     /// A compaction's hash confirms the data only if it covers this revision.
     doubted_revision: i64,
     /// Whether the present data was outvoted in this run. The member then stops comparing: new
@@ -131,10 +160,47 @@ pub struct Comparator {
 }
 
 impl Comparator {
-    /// The comparator of a member that starts with this [standing](super::Marker::standing).
+    /// The comparator of a member that starts with this [memory](super::Marker::memory).
     #[must_use]
-    pub fn new(standing: Standing) -> Self {
-        Self { standing, doubted_revision: i64::MAX, ..Self::default() }
+    pub fn new(Memory { standing, opponents, confirmation }: Memory) -> Self {
+        let is_opposed = standing.is_tied();
+        let doubted_revision = i64::MAX;
+        Self { standing, opponents, is_opposed, confirmation, doubted_revision, ..Self::default() }
+    }
+
+    /// What the member must know after a restart.
+    #[must_use]
+    pub fn memory(&self) -> Memory {
+        let is_kept = self.standing.is_stopped() || self.standing.is_copy();
+        Memory {
+            standing: if is_kept { self.standing } else { Standing::Unverified },
+            opponents: if self.standing.is_tied() {
+                self.opponents.clone()
+            } else {
+                BTreeSet::new()
+            },
+            confirmation: self.confirmation,
+        }
+    }
+
+    /// The standing by which consensus withholds snapshots. In a tie it sends them while the
+    /// opponents are away, because the quorum that can remove those may need the receiver.
+    #[must_use]
+    pub fn standing_for_consensus(&self) -> Standing {
+        let is_unopposed = self.standing.is_tied() && !self.is_opposed;
+        if is_unopposed { Standing::Unverified } else { self.standing }
+    }
+
+    /// In a tie, the voters on the other side.
+    #[must_use]
+    pub fn opponents(&self) -> &BTreeSet<u64> {
+        &self.opponents
+    }
+
+    /// The last hash of the member's data that a majority has confirmed.
+    #[must_use]
+    pub fn confirmed_hash(&self) -> Option<KvHash> {
+        self.confirmation.map(|confirmation| confirmation.hash)
     }
 
     /// What is known about the member's data.
@@ -154,34 +220,54 @@ impl Comparator {
     #[must_use]
     pub fn is_idle(&self, uptime: Duration) -> bool {
         let due_at = self.compaction_due_at.map_or(self.due_at, |at| at.min(self.due_at));
-        self.is_final || due_at > uptime + Duration::from_secs(1)
+        self.has_ended() || due_at > uptime + Duration::from_secs(1)
     }
 
-    /// Makes a comparison of the newest revision due.
-    pub fn compare_soon(&mut self) {
+    fn has_ended(&self) -> bool {
+        self.is_final && !self.is_urgent()
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.demand.is_some_and(|demand| demand.is_urgent)
+    }
+
+    fn compare_soon(&mut self) {
         self.due_at = Duration::ZERO;
         self.retries = 0;
     }
 
-    /// Records that a snapshot has replaced the data.
-    pub fn on_snapshot(&mut self) {
-        let is_outvoted = self.standing == Standing::Outvoted;
-        *self = Self::new(if is_outvoted { Standing::Outvoted } else { Standing::Unverified });
+    /// Takes the present demand of self-healing, before a poll and before a result.
+    pub fn set_demand(&mut self, demand: Demand) {
+        self.demand = Some(demand);
+        if demand.is_due {
+            self.compare_soon();
+        }
     }
 
-    /// Begins a comparison of the newest revision, if one is due.
-    pub fn begin_if_due(&mut self, uptime: Duration) -> bool {
-        let is_due = uptime >= self.due_at;
-        if is_due {
-            self.due_at = uptime;
+    /// Whether this member knows of no difference, so that it must learn of one from its peers.
+    #[must_use]
+    pub fn is_unsuspecting(&self) -> bool {
+        !self.standing.is_contradicted() && self.suspicion.is_none()
+    }
+
+    /// Records that a voter [objects](Standing::is_objecting). This member may be the one that is
+    /// wrong, so it does not wait for its next routine comparison.
+    pub fn on_objection(&mut self) {
+        if self.is_unsuspecting() {
+            self.compare_soon();
         }
-        is_due
+    }
+
+    /// Records that a snapshot has replaced the data.
+    pub fn on_snapshot(&mut self) {
+        let standing = self.standing.after_snapshot();
+        *self = Self::new(Memory { standing, confirmation: None, ..self.memory() });
     }
 
     /// Returns the comparison that is due. The owner then makes a linearizable read, carries out
     /// the [plan](Comparator::plan), and calls [`Comparator::finish`] even if any of that fails.
     pub fn poll(&mut self, view: LocalView<'_>) -> Option<Purpose> {
-        if self.is_final {
+        if self.has_ended() {
             return None;
         }
         let peers = (view.cluster.members().len(), view.connected);
@@ -195,11 +281,16 @@ impl Comparator {
         if self.compaction_due_at.take_if(|due_at| view.uptime >= *due_at).is_some() {
             return Some(Purpose::Compaction);
         }
-        self.begin_if_due(view.uptime).then_some(Purpose::Newest)
+        if view.uptime < self.due_at {
+            return None;
+        }
+        self.due_at = view.uptime;
+        Some(Purpose::Newest)
     }
 
-    /// What a member that has caught up requests; `None` if there is nothing to compare.
+    /// What the member requests after its read; `None` if there is nothing to compare.
     pub fn plan(&mut self, purpose: Purpose, view: LocalView<'_>) -> Option<Plan> {
+        self.planned_at = Some(view.applied);
         self.doubted_revision = self.doubted_revision.min(view.reader.current_revision());
         if purpose == Purpose::Newest {
             return Some(Plan { asks_etcd: self.asks_etcd(view), ..Plan::newest(view.reader) });
@@ -215,117 +306,43 @@ impl Comparator {
     /// Whether members of etcd are asked to compute a hash.
     fn asks_etcd(&self, view: LocalView<'_>) -> bool {
         let is_in_doubt = self.suspicion.is_some() || self.standing.is_contradicted();
-        view.is_small() && (is_in_doubt || view.needs_etcd())
+        // Self-healing also compares before it sends a snapshot, whose receiver cannot vote.
+        let is_needed = view.needs_etcd() || self.inconclusive > 0 || self.demand.is_some();
+        is_in_doubt || self.is_urgent() || (view.is_small() && is_needed)
     }
 
-    /// Whether a comparison shows a new tie, so that the owner must set
-    /// [`Comparison::unlogged_put`].
-    #[must_use]
-    pub fn needs_wal(&self, comparison: &Comparison, cluster: &Cluster) -> bool {
-        !self.standing.is_contradicted() && comparison.verdict(cluster) == Verdict::Disputed
-    }
-
-    /// Takes the result of what [`Comparator::poll`] has returned; `None` if nothing was compared.
-    pub fn finish(
-        &mut self,
-        purpose: Purpose,
-        comparison: Option<&Comparison>,
-        view: LocalView<'_>,
-    ) {
-        let cluster = view.cluster;
-        let mut verdict = match comparison {
-            Some(comparison) => comparison.verdict(cluster),
-            None if view.is_alone() => Verdict::Confirmed,
-            None => Verdict::Unknown,
-        };
-        let mut has_new_suspect = false;
-        if let Some(comparison) = comparison {
-            let revision = comparison.local.revision;
-            if matches!(verdict, Verdict::Disputed | Verdict::Outvoted) {
-                self.doubted_revision = self.doubted_revision.max(revision);
-            } else if purpose == Purpose::Compaction && revision < self.doubted_revision {
-                verdict = Verdict::Unknown;
-            }
-            has_new_suspect = self.record_suspects(comparison, cluster);
-        }
-        self.dissenters.retain(|id| cluster.member(*id).is_some());
-        let must_repeat = match (purpose, verdict) {
-            (Purpose::Compaction, Verdict::Unknown) => has_new_suspect,
-            _ => self.record(verdict) || has_new_suspect,
-        };
+    /// Sets the time of the next comparison. A new finding is tested at once.
+    fn schedule(&mut self, purpose: Purpose, verdict: Verdict, is_new: bool, view: LocalView<'_>) {
         let now = view.uptime;
+        let interval = self.demand.and_then(|demand| demand.interval).unwrap_or(view.interval());
         // A retry would only make the members hash again, with the same result.
         let is_futile =
-            view.needs_etcd() && !self.asks_etcd(view) && self.standing != Standing::Unverified;
+            view.needs_etcd() && !self.asks_etcd(view) && !self.standing.is_unverified();
+        let is_settled = (verdict == Verdict::Confirmed || is_futile) && !self.is_urgent();
         match purpose {
-            Purpose::Compaction if must_repeat => {
-                self.compaction_due_at = Some(now + RETRY_BACKOFF)
-            }
+            Purpose::Compaction if is_new => self.compaction_due_at = Some(now + RETRY_BACKOFF),
+            Purpose::Compaction if self.standing.is_contradicted() => self.compare_soon(),
             Purpose::Compaction => {}
-            Purpose::Newest if must_repeat => self.repeat(now),
-            Purpose::Newest if verdict == Verdict::Confirmed || is_futile => {
-                self.rest(now, view.interval())
-            }
-            Purpose::Newest => self.back_off(now, view.interval(), u32::MAX),
+            Purpose::Newest if is_new => self.rest(now, RETRY_BACKOFF),
+            Purpose::Newest if is_settled => self.rest(now, interval),
+            Purpose::Newest => self.back_off(now, interval),
         }
     }
 
-    /// Returns whether a member differs that did not in the last comparison.
-    fn record_suspects(&mut self, comparison: &Comparison, cluster: &Cluster) -> bool {
-        let votes = comparison.votes();
-        let suspects = BTreeSet::from_iter(votes.dissenters(cluster));
-        let has_voted = |id: &u64| *id == cluster.local_id() || votes.others.contains_key(id);
-        self.dissenters.retain(|id| !has_voted(id) || suspects.contains(id));
-        self.dissenters.extend(suspects.intersection(&self.suspects));
-        self.suspects = suspects;
-        !self.suspects.is_subset(&self.dissenters)
-    }
-
-    /// Changes the standing by a verdict. Returns whether that needs to be repeated to count.
-    pub fn record(&mut self, verdict: Verdict) -> bool {
-        let is_outvoted = self.standing == Standing::Outvoted;
-        match verdict {
-            Verdict::Confirmed => {
-                self.standing = Standing::Sound;
-                self.suspicion = None;
-                self.is_final = false;
-            }
-            Verdict::Unknown if is_outvoted => {}
-            Verdict::Unknown => {
-                let is_exhausted = self.retries >= UNVERIFIED_RETRIES && self.suspicion.is_none();
-                if is_exhausted || self.standing == Standing::Disputed {
-                    self.standing = Standing::Sound;
-                }
-            }
-            _ if self.suspicion.replace(verdict) != Some(verdict) => return true,
-            Verdict::Disputed if is_outvoted => {}
-            Verdict::Disputed => self.standing = Standing::Disputed,
-            Verdict::Outvoted => {
-                self.standing = Standing::Outvoted;
-                self.is_final = true;
-            }
-        }
-        false
-    }
-
-    /// Schedules the next routine comparison.
-    pub fn rest(&mut self, now: Duration, interval: Duration) {
+    fn rest(&mut self, now: Duration, interval: Duration) {
         self.retries = 0;
         self.due_at = now.saturating_add(interval);
     }
 
-    /// Schedules a comparison that tests a finding.
-    pub fn repeat(&mut self, now: Duration) {
-        self.rest(now, RETRY_BACKOFF);
-    }
-
     /// Schedules a retry. The delay begins with the duration of the last comparison, so that
-    /// members with a large database do not hash all the time, and doubles up to `doublings_max`
-    /// times.
-    pub fn back_off(&mut self, now: Duration, interval: Duration, doublings_max: u32) {
+    /// members with a large database do not hash all the time, and then doubles.
+    fn back_off(&mut self, now: Duration, interval: Duration) {
+        let is_urgent = self.is_urgent() || self.standing.is_tied();
+        let doublings =
+            if is_urgent { self.retries.min(URGENT_DOUBLINGS_MAX) } else { self.retries };
         let elapsed = now.saturating_sub(self.due_at).max(RETRY_BACKOFF);
-        let factor = 2_u32.saturating_pow(self.retries.min(doublings_max));
+        let delay = elapsed.saturating_mul(2_u32.saturating_pow(doublings));
         self.retries = self.retries.saturating_add(1);
-        self.due_at = now.saturating_add(interval.min(elapsed.saturating_mul(factor)));
+        self.due_at = now.saturating_add(interval.min(delay));
     }
 }

@@ -7,6 +7,7 @@ use backend::Bucket;
 use platform::{Disk, Fault, File, MemDisk, Open, Survival};
 use raft::{ConfChangeType, Entry, EntryType};
 use replica::boot::{Error, Start};
+use replica::comparison::{Confirmation, Flaw, Witness};
 use replica::data_dir::StateFile;
 use replica::invariants::Finding;
 use replica::origin::Origin;
@@ -32,8 +33,39 @@ fn only_a_wal_with_the_whole_history_shows_a_put_that_nobody_made() {
     ] {
         let disk = history.beside_with(stored.database(7), before, snapshot);
         let reader = mvcc::Store::read_only(database(&disk).0.reader()).expect("a store");
-        let found = replica::comparison::find_unlogged_put(&files(&disk), &reader, 5, committed);
-        assert_eq!(found, expected, "{} {snapshot} {committed}", before.len());
+        let witness = Witness { confirmation: None, revision: 5, reads_wal: true };
+        let found = witness.examine(&files(&disk), &reader, committed);
+        assert_eq!(
+            found,
+            expected.map(Flaw::UnloggedPut),
+            "{} {snapshot} {committed}",
+            before.len()
+        );
+    }
+}
+
+#[test]
+fn a_confirmation_and_the_wal_since_then_show_any_changed_value() {
+    let history = |old, new| {
+        let keeping = pb::PutRequest { ignore_value: true, ..put(b'a', "") };
+        History::bootstrapped(&[1, 2, 3]).puts("ab", old).put(keeping).puts("c", new)
+    };
+    let logged = history("old", "new");
+    let reader_of = |disk: &MemDisk| mvcc::Store::read_only(database(disk).0.reader());
+    let (hash, _) = reader_of(&logged.database(7)).and_then(|it| it.hash_kv(3)).expect("a hash");
+    // The WAL lacks the entries up to the snapshot.
+    for (stored, snapshot, expected) in [
+        (history("old", "new"), 5, None),
+        (history("odd", "new"), 5, Some(Flaw::ChangedHash(3))),
+        (history("old", "now"), 5, Some(Flaw::UnloggedPut(5))),
+        (history("old", "new"), 6, None),
+        (history("old", "now"), 6, None),
+    ] {
+        let disk = logged.beside_with(stored.database(7), &[], snapshot);
+        let confirmation = Some(Confirmation { hash, index: 5 });
+        let witness = Witness { confirmation, revision: 5, reads_wal: true };
+        let found = witness.examine(&files(&disk), &reader_of(&disk).expect("a store"), 7);
+        assert_eq!(found, expected, "{snapshot}");
     }
 }
 

@@ -299,8 +299,10 @@ impl Shared {
     /// request, or says why it does not.
     async fn check_gate(&self, requirement: Requirement) -> Result<(), String> {
         // The health checks report this themselves, in etcd's formats.
-        if requirement == Requirement::LocalData && self.state.is_outvoted() {
-            return Err(crate::member::outvoted::OUTVOTED.to_owned());
+        if requirement == Requirement::LocalData
+            && let Some(reason) = crate::member::outvoted::reason(&self.state)
+        {
+            return Err(reason.to_owned());
         }
         match self.state.gate().judge(requirement) {
             FilterDecision::Now if requirement == Requirement::LocalData => {

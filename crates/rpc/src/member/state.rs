@@ -63,6 +63,7 @@ pub struct State {
     is_superseded: AtomicBool,
     is_outvoted: AtomicBool,
     is_stalled: AtomicBool,
+    withholds_data: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
     /// Notified when a call ends with "database space exceeded".
     pub(crate) no_space_notify: Arc<Notify>,
@@ -120,6 +121,7 @@ impl State {
             is_superseded: AtomicBool::new(false),
             is_outvoted: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
+            withholds_data: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
             no_space_notify: Arc::default(),
             cluster_version: RwLock::default(),
@@ -165,16 +167,24 @@ impl State {
         self.is_superseded.store(is_superseded, Ordering::Release);
     }
 
-    /// Whether a majority contradicts the member's data, so that it serves none of it.
+    /// Whether the member serves no keys, because its data is wrong or may be.
+    #[must_use]
+    pub fn withholds_data(&self) -> bool {
+        self.withholds_data.load(Ordering::Acquire)
+    }
+
+    /// Whether the member's data is known to be wrong.
     #[must_use]
     pub fn is_outvoted(&self) -> bool {
         self.is_outvoted.load(Ordering::Acquire)
     }
 
-    /// Publishes [`State::is_outvoted`]. Only the server calls this.
+    /// Publishes [`State::withholds_data`] and [`State::is_outvoted`]. Only the server calls this.
     #[doc(hidden)]
-    pub fn set_outvoted(&self, is_outvoted: bool) {
+    pub fn set_standing(&self, standing: replica::comparison::Standing) {
+        let is_outvoted = standing == replica::comparison::Standing::Outvoted;
         self.is_outvoted.store(is_outvoted, Ordering::Release);
+        self.withholds_data.store(standing.is_stopped(), Ordering::Release);
     }
 
     /// Whether the member cannot store or apply entries; see [`replica::Replica::is_stalled`].

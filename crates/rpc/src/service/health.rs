@@ -64,7 +64,7 @@ impl HealthWatch {
 fn serving_status(reactor: &ReactorState) -> ServingStatus {
     let is_stopped = reactor.link.limits.stop_grpc_service_on_defrag
         && reactor.link.state.defragmenting.load(Ordering::Relaxed);
-    if is_stopped || reactor.link.state.is_outvoted() {
+    if is_stopped || reactor.link.state.withholds_data() {
         ServingStatus::NotServing
     } else {
         ServingStatus::Serving

@@ -15,7 +15,7 @@ use super::{
     unary_too_large, write_response,
 };
 use crate::call::{CallInfo, CallKey};
-use crate::member::outvoted::OUTVOTED;
+use crate::member::outvoted;
 use crate::reactor_state::ReactorState;
 use crate::task::TaskMessage;
 use crate::task::snapshot::SnapshotCursor;
@@ -67,9 +67,7 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
     if state.is_superseded() {
         errors.push(Denial::Superseded.to_string());
     }
-    if state.is_outvoted() {
-        errors.push(OUTVOTED.to_owned());
-    }
+    errors.extend(outvoted::reason(state).map(str::to_owned));
     if reactor.link.reader.has_met_corruption() {
         errors.push(
             "a read has met damage in this member's database; see docs/tasks/checksums.md"

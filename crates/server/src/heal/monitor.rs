@@ -9,19 +9,25 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
+use api::http::PeerEndpoint;
 use cluster::hex;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use heal::{Action, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions};
+use heal::{
+    Action, HashCheck, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions, PeerReport,
+};
 use platform::{Clock, OsClock, OsDisk, Throttle};
 use replica::Event;
 use replica::boot::Start;
+use replica::comparison::{Plan, Purpose};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use tracing::{error, info, warn};
 
-use super::hash_check::HashChecker;
+use super::pages::PageChecker;
 use super::peer_query::PeerQuerier;
 use crate::LaunchError;
+use crate::monitors::comparison::{Comparer, Query};
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::shared::fatal::fatal;
@@ -33,26 +39,16 @@ use crate::shared::spawn::{join, new_runtime, start_thread};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The value of [`HealRecord::rejected_peer`] if no message was rejected.
 const NO_MEMBER: u64 = 0;
-/// The interval of the periodic hash check, unless `--corrupt-check-time` sets it.
-const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time after which an alarm is logged again.
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const JOURNAL_REVOKE_FAILED: &str = "self-heal: failed to revoke a note in the journal that is no longer safe; free some space on the disk, or repair it";
 
-/// Notifications from other threads. The queue needs no bound: Raft has at most one snapshot in
-/// flight per member.
-#[derive(Debug)]
-pub(crate) enum MonitorInput {
-    /// Another member needs a snapshot.
-    SendSnapshot(raft::Message),
-    /// A snapshot has replaced the data.
-    Installed,
-}
-
 /// The running thread.
 #[derive(Debug)]
 pub(crate) struct MonitorHandle {
-    pub(crate) queue: Sender<MonitorInput>,
+    /// Takes the snapshots that other members need. It needs no bound: Raft has at most one in
+    /// flight per member.
+    pub(crate) queue: Sender<raft::Message>,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
@@ -73,12 +69,11 @@ pub(crate) fn start(
 ) -> Result<MonitorHandle, LaunchError> {
     let config = shared.config;
     let files = config.files();
-    let interval = if config.corrupt_check_time.is_zero() {
-        HASH_CHECK_INTERVAL
-    } else {
-        config.corrupt_check_time
+    let options = MonitorOptions {
+        interval: Some(config.corrupt_check_time).filter(|time| !time.is_zero()),
+        checks_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
+        is_dry_run: record.is_dry_run,
     };
-    let options = MonitorOptions { interval, is_dry_run: record.is_dry_run };
     let monitor = Monitor::new(files.clone(), options, start_mode);
     let monitor = monitor.map_err(|err| super::disk_error(&files, err))?;
     shared.state.set_self_heal(monitor.status());
@@ -86,12 +81,12 @@ pub(crate) fn start(
     let (queue, inputs) = mpsc::channel();
     let mut thread = MonitorThread {
         monitor,
-        hash_checker: HashChecker {
+        comparer: Comparer::new(requests, files),
+        page_checker: PageChecker {
             requests: Arc::clone(requests),
             record: Arc::clone(record),
             querier: PeerQuerier::new(&requests.tls, config.timeouts().short_request()),
         },
-        checks_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
         join_incarnation: if shared.extra_settings.join() {
             Some(shared.extra_settings.join_incarnation())
         } else {
@@ -127,10 +122,8 @@ pub(crate) fn start(
 
 struct MonitorThread {
     monitor: Monitor<OsDisk>,
-    hash_checker: HashChecker,
-    /// Whether clients wait for the first hash check, which takes the place of etcd's
-    /// `InitialCorruptCheck`.
-    checks_before_serving: bool,
+    comparer: Comparer,
+    page_checker: PageChecker,
     /// `--join-incarnation`, if the member has `--join`.
     join_incarnation: Option<String>,
     /// Whether a peer reported this member as removed, for a reason other than its replacement.
@@ -142,7 +135,7 @@ struct MonitorThread {
     words: shell::MemberWords,
     alarm_throttle: Throttle<Instant>,
     notices: Notices,
-    inputs: Receiver<MonitorInput>,
+    inputs: Receiver<raft::Message>,
     readiness: Arc<Readiness>,
     consensus: tokio::sync::mpsc::Sender<Event>,
     apply: SyncSender<apply::Input>,
@@ -150,7 +143,7 @@ struct MonitorThread {
 
 impl MonitorThread {
     async fn run(&mut self) {
-        let record = Arc::clone(&self.hash_checker.record);
+        let record = Arc::clone(&self.page_checker.record);
         tokio::select! {
             () = self.poll_loop() => {}
             () = record.removed.notified() => self.on_removed().await,
@@ -160,8 +153,8 @@ impl MonitorThread {
     /// Stops the member as etcd does, unless it was removed by its own replacement. In that case it
     /// is running on data that predates the replacement.
     async fn on_removed(&mut self) {
-        let local_cluster = self.hash_checker.requests.state.cluster();
-        let querier = &self.hash_checker.querier;
+        let local_cluster = self.page_checker.requests.state.cluster();
+        let querier = &self.page_checker.querier;
         // This order ensures that a successor added between the two responses is not missed.
         let is_replaced = async |url: &String| {
             let report = querier.fetch_report(url).await;
@@ -187,7 +180,7 @@ impl MonitorThread {
     /// Records in the journal if a member with `--join` exits because it was removed. It has either
     /// applied its removal, or was rejected first.
     fn record_removal(&self) {
-        let cluster = self.hash_checker.requests.state.cluster();
+        let cluster = self.page_checker.requests.state.cluster();
         if let Some(incarnation) = &self.join_incarnation
             && (self.was_rejected_as_removed || cluster.is_removed(cluster.local_id()))
             && let Err(err) = self.monitor.record_removal(incarnation)
@@ -202,21 +195,22 @@ impl MonitorThread {
 
     async fn poll_loop(&mut self) {
         loop {
-            for input in self.inputs.try_iter() {
-                match input {
-                    MonitorInput::SendSnapshot(message) => self.monitor.hold_snapshot(message),
-                    MonitorInput::Installed => self.monitor.on_snapshot(),
-                }
+            for message in self.inputs.try_iter() {
+                self.monitor.hold_snapshot(message);
             }
+            self.comparer.take_news().await;
             self.collect_updates();
             let action_due = self.with_member_state(Monitor::poll);
             self.publish_status();
             self.log_journal_state();
             self.admit_clients();
             match action_due {
-                Ok(Some(Action::HashCheck(revisions))) => self.run_hash_check(revisions).await,
                 Ok(Some(action)) => self.perform(action),
-                Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
+                Ok(None) => match self.update_demand().then(|| self.comparer.poll()).flatten() {
+                    Some(Purpose::Newest) => self.run_hash_check().await,
+                    Some(Purpose::Compaction) => self.compare_compaction().await,
+                    None => tokio::time::sleep(POLL_INTERVAL).await,
+                },
                 Err(err) => fatal(JOURNAL_REVOKE_FAILED, &err),
             }
         }
@@ -224,7 +218,7 @@ impl MonitorThread {
 
     /// Collects the updates that other threads have recorded.
     fn collect_updates(&mut self) {
-        let record = &self.hash_checker.record;
+        let record = &self.page_checker.record;
         self.monitor.note_repaired(record.repaired_pages.swap(0, Ordering::Relaxed));
         let rejected_peer = record.rejected_peer.swap(NO_MEMBER, Ordering::Relaxed);
         if rejected_peer != NO_MEMBER && self.monitor.note_rejection(self.started_at.elapsed()) {
@@ -240,8 +234,8 @@ impl MonitorThread {
         &mut self,
         call: impl FnOnce(&mut Monitor<OsDisk>, MemberState<'_>) -> T,
     ) -> T {
-        let requests = &self.hash_checker.requests;
-        let history = self.hash_checker.record.history.lock().clone();
+        let requests = &self.page_checker.requests;
+        let history = self.page_checker.record.history.lock().clone();
         let releases = requests.state.peer_releases().known();
         let member_state = MemberState {
             releases: &releases,
@@ -257,9 +251,8 @@ impl MonitorThread {
 
     /// Publishes the monitor's state to other members and to operators, and logs changes.
     fn publish_status(&mut self) {
-        self.hash_checker.record.is_verified.store(self.monitor.is_sound(), Ordering::SeqCst);
-        self.hash_checker.requests.publish_standing(self.monitor.standing());
-        let state = &self.hash_checker.requests.state;
+        self.page_checker.record.is_verified.store(self.monitor.is_sound(), Ordering::SeqCst);
+        let state = &self.page_checker.requests.state;
         let old_status = state.self_heal().unwrap_or_default();
         let new_status = self.monitor.status();
         if let Some(outcome) = self.monitor.last_result()
@@ -292,38 +285,84 @@ impl MonitorThread {
     }
 
     fn corrupt_alarm_members(&self) -> Vec<u64> {
-        let alarms = self.hash_checker.requests.state.alarms.read();
+        let alarms = self.page_checker.requests.state.alarms.read();
         let corrupt = alarms.iter().filter(|alarm| alarm.alarm == i32::from(AlarmType::Corrupt));
         corrupt.map(|alarm| alarm.member_id).collect()
     }
 
     fn admit_clients(&self) {
-        let has_passed_check = matches!(
-            self.monitor.last_result(),
-            Some(HashCheckResult::Confirmed | HashCheckResult::Unknown)
-        );
         if self.readiness.is_next(Condition::SelfHeal)
-            && (has_passed_check || !self.checks_before_serving)
-            && self.monitor.may_serve(&self.hash_checker.requests.state.cluster())
+            && self.monitor.has_passed_first_check()
+            && self.monitor.may_serve(&self.page_checker.requests.state.cluster())
         {
             self.readiness.meet(Condition::SelfHeal);
         }
     }
 
-    async fn run_hash_check(&mut self, revisions: Vec<i64>) {
-        let hash_check = self.hash_checker.run(revisions, self.monitor.must_hear_all()).await;
-        match self.with_member_state(|monitor, member_state| {
-            monitor.on_hash_check(member_state, hash_check)
-        }) {
-            Ok(actions) => actions.into_iter().for_each(|action| self.perform(action)),
-            Err(err) => fatal(JOURNAL_REVOKE_FAILED, &err),
+    /// Tells the comparator what the monitor needs. Returns whether the member may compare yet.
+    fn update_demand(&mut self) -> bool {
+        let cluster = self.page_checker.requests.state.cluster();
+        self.monitor.update_demand(&mut self.comparer.comparator, &cluster)
+    }
+
+    async fn compare_compaction(&mut self) {
+        let comparison = self.comparer.compare(Purpose::Compaction).await;
+        if let Some(comparison) = &comparison {
+            self.with_member_state(|monitor, state| monitor.on_compaction(state, comparison));
         }
+        self.comparer.finish(Purpose::Compaction, comparison.as_ref()).await;
+    }
+
+    async fn run_hash_check(&mut self) {
+        let mut check = self.collect_findings().await.unwrap_or_default();
+        let result =
+            self.with_member_state(|monitor, state| monitor.on_hash_check(state, &mut check));
+        let actions = result.unwrap_or_else(|err| fatal(JOURNAL_REVOKE_FAILED, &err));
+        self.update_demand();
+        self.comparer.finish(Purpose::Newest, check.comparison.as_ref()).await;
+        actions.into_iter().for_each(|action| self.perform(action));
+    }
+
+    /// Checks the pages, and makes the comparison that is due, with the members' reports. Returns
+    /// `None` if apply is busy.
+    async fn collect_findings(&mut self) -> Option<HashCheck> {
+        let damage = self.page_checker.run().await;
+        let requests = Arc::clone(&self.page_checker.requests);
+        let read = timeout(requests.limits.short_request(), requests.linearizable_read()).await;
+        let is_current = matches!(read, Ok(Ok(())));
+        let own = requests.self_heal_report(&self.page_checker.record).await?;
+        let plan = self.comparer.plan(Purpose::Newest)?;
+        let query =
+            |plan| Query::new(&requests, plan).with_reports(PeerEndpoint::History, is_current);
+        let answers = query(plan).compare(&requests).await;
+        let mut check = HashCheck {
+            is_current,
+            own,
+            damage,
+            comparison: answers.comparison,
+            confirmed_hash: self.comparer.comparator.confirmed_hash(),
+            ..HashCheck::default()
+        };
+        let cluster = requests.state.cluster();
+        for (id, (response, report)) in answers.peers {
+            match report.map(|json| PeerReport::from_json(&json)) {
+                Some(None) => {}
+                report => check.add_peer(id, response, report.flatten(), &cluster),
+            }
+        }
+        if let Some(comparison) = &mut check.comparison {
+            self.comparer.seek_flaw(comparison).await;
+        }
+        for revision in self.with_member_state(|_, state| check.earlier_revisions(state)) {
+            let answers = query(Plan { revision, ..plan }).compare(&requests).await;
+            check.earlier.extend(answers.comparison);
+        }
+        Some(check)
     }
 
     fn perform(&self, action: Action) {
         match action {
-            Action::HashCheck(_) => unreachable!("only a poll asks for a hash check"),
-            Action::Adopt(history) => self.hash_checker.record.history.lock().adopt(&history),
+            Action::Adopt(history) => self.page_checker.record.history.lock().adopt(&history),
             // The queues are closed only when the member stops.
             Action::Consensus(event) => {
                 if let Err(TrySendError::Full(event)) = self.consensus.try_send(event) {
@@ -336,7 +375,7 @@ impl MonitorThread {
             }
             Action::ClearAlarm(id) => {
                 info!("member-id" = hex(id), "self-heal: clearing the CORRUPT alarm");
-                self.hash_checker.requests.propose_corrupt_alarm(AlarmAction::Deactivate, id);
+                self.page_checker.requests.propose_corrupt_alarm(AlarmAction::Deactivate, id);
             }
             Action::Stop(loss, reason) => {
                 super::restart(&reason, self.monitor.record_loss(loss, &reason))

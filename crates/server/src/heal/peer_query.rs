@@ -31,15 +31,6 @@ pub(super) const HEALING_MESSAGE: &str = "this member waits to heal";
 /// Why a URL has no `/members` endpoint.
 const NOT_A_PEER_PORT: &str = "status 404: this is not a peer port. Is it the one for clients?";
 
-/// The hashes to request from a peer.
-#[derive(Clone, Debug)]
-pub(super) struct PeerQuery {
-    pub(super) cluster_id: u64,
-    pub(super) revisions: Vec<i64>,
-    /// The size of the local database, as an estimate of the peer's.
-    pub(super) database_bytes: u64,
-}
-
 /// The revision at which [`PeerQuerier::query_all`] fetches hashes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HashTarget {
@@ -212,6 +203,7 @@ impl PeerQuerier {
         Ok(if has_served { Answer::Stale(cluster) } else { Answer::Restored(cluster) })
     }
 
+    /// Fetches the self-healing report and the hash of a member that has given its member list.
     async fn fetch_responder_hash(
         &self,
         url: &str,
@@ -224,35 +216,18 @@ impl PeerQuerier {
             Answer::Restored(cluster) | Answer::Stale(cluster) => (cluster, false),
             Answer::Current(cluster) => (cluster, true),
         };
-        let query =
-            PeerQuery { cluster_id: cluster.id(), revisions: vec![revision], database_bytes };
-        self.fetch_hash(url, &query, is_caught_up).await
-    }
-
-    /// Fetches a member's self-healing report and hashes. `is_caught_up` says whether it has just
-    /// [caught up](PeerHttpClient::catch_up).
-    pub(super) async fn fetch_hash(
-        &self,
-        url: &str,
-        query: &PeerQuery,
-        is_caught_up: bool,
-    ) -> Option<PeerResponses> {
         let response = self.peer_client.get(url, PeerEndpoint::History).await.ok()?;
         let heal_report = match response.status {
             200 => Some(PeerReport::from_json(&response.body)?),
             404 => None,
             _ => return None,
         };
-        let mut hashes = Vec::new();
-        for revision in &query.revisions {
-            let PeerQuery { cluster_id, database_bytes, .. } = *query;
-            match self.peer_client.hash_to_compare(url, cluster_id, *revision, database_bytes).await
-            {
-                Err(HashError::OtherCluster) => return None,
-                result => hashes.push(result.ok().map(|(hash, _)| hash)),
-            }
-        }
-        Some(PeerResponses { is_current: is_caught_up, peer_report: heal_report, hashes })
+        let result = self.peer_client.hash_to_compare(url, cluster.id(), revision, database_bytes);
+        let hash = match result.await {
+            Err(HashError::OtherCluster) => return None,
+            result => result.ok().map(|(hash, _)| hash),
+        };
+        Some(PeerResponses { is_current: is_caught_up, peer_report: heal_report, hash })
     }
 
     pub(super) async fn propose(

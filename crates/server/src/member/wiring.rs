@@ -102,21 +102,17 @@ impl Components {
     ) -> Result<(Threads, SyncSender<WatchInput>), LaunchError> {
         let Self { restored, disks, events, inputs, reporters } = self;
         let Restored { applier, hub, replica, committer, writer, wal_dir, .. } = restored;
-        let monitor_queue = monitor.as_ref().map(|monitor| monitor.queue.clone());
         // A dry run does not delay snapshots.
-        let snapshot_gate = if shared.config.self_heal { monitor_queue.clone() } else { None };
+        let snapshot_gate =
+            monitor.as_ref().filter(|_| shared.config.self_heal).map(|it| it.queue.clone());
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
         let disk_guard = disks.guard.clone();
         disk_guard.configure(&applier);
         let Writers { to_commit, commit, to_disk, disk } =
             disks.start_writers(shared, &applier, committer, writer, wal_dir.clone())?;
         let scrub = threads::scrub::start(shared, &peers.requests)?;
-        let outputs = Outputs {
-            commit: to_commit,
-            peers: peers.clone(),
-            monitor: monitor_queue,
-            disk_guard: disk_guard.clone(),
-        };
+        let outputs =
+            Outputs { commit: to_commit, peers: peers.clone(), disk_guard: disk_guard.clone() };
         let apply = threads::apply::start(shared, inputs, applier, publisher, outputs, watchers)?;
         let consensus = threads::consensus::start(
             shared,

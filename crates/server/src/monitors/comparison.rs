@@ -11,17 +11,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::hex;
+use futures_util::future::join_all;
 use platform::{OsDisk, Throttle};
-use replica::comparison::{
-    Comparator, Comparison, LocalView, Marker, Purpose, Standing, find_unlogged_put,
-};
+use replica::comparison::{Comparator, Comparison, LocalView, Marker, Plan, Purpose, Standing};
+use replica::data_dir::DataDir;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, error};
 
 pub(crate) use self::alarms::{AlarmIntervals, raise_alarms};
 pub(crate) use self::metrics::register_metrics;
+pub(crate) use self::query::Query;
 pub(crate) use self::start::check_at_start;
+use crate::peers::hedging::is_connected;
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
 /// How often the comparator is polled shortly before a comparison.
@@ -32,41 +35,46 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Compares this member's data with that of the others. Runs as long as the runtime.
-pub(crate) async fn run(requests: Arc<PeerRequests>, marker: Marker<OsDisk>) {
-    let comparator = Comparator::new(marker.standing());
-    let failure_throttle = Throttle::new(LOG_REPEAT_INTERVAL);
-    let mut task =
-        Task { requests, comparator, marker, failure_throttle, started_at: Instant::now() };
+pub(crate) async fn run(mut comparer: Comparer) {
     loop {
-        if task.requests.state.has_leader()
-            && let Some(purpose) = task.with_view(Comparator::poll)
+        comparer.take_news().await;
+        if comparer.requests.state.has_leader()
+            && let Some(purpose) = comparer.poll()
         {
-            let comparison = task.compare(purpose).await;
-            task.with_view(|comparator, view| {
-                comparator.finish(purpose, comparison.as_ref(), view)
-            });
-            task.publish_dissenters();
-            task.requests.publish_standing(task.comparator.standing());
+            let comparison = comparer.compare(purpose).await;
+            comparer.finish(purpose, comparison.as_ref()).await;
         }
-        task.update_marker().await;
-        let is_idle = task.comparator.is_idle(task.started_at.elapsed());
+        let is_idle = comparer.comparator.is_idle(comparer.started_at.elapsed());
         let interval = if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
-        if timeout(interval, task.requests.findings.snapshot_installed.notified()).await.is_ok() {
-            task.comparator.on_snapshot();
-        }
-        task.requests.publish_standing(task.comparator.standing());
+        let _ = timeout(interval, comparer.requests.findings.news.notified()).await;
     }
 }
 
-struct Task {
+/// A member's [`Comparator`], and the steps of its comparisons. With self-healing, that thread
+/// calls them in place of [`run`], because it acts on each result before the next comparison.
+pub(crate) struct Comparer {
     requests: Arc<PeerRequests>,
-    comparator: Comparator,
+    pub(crate) comparator: Comparator,
     marker: Marker<OsDisk>,
     failure_throttle: Throttle<Instant>,
     started_at: Instant,
 }
 
-impl Task {
+impl Comparer {
+    /// Reads and publishes what earlier runs have found.
+    pub(crate) fn new(requests: &Arc<PeerRequests>, files: DataDir<OsDisk>) -> Self {
+        let marker = Marker::load(files, requests.state.member_id);
+        let comparator = Comparator::new(marker.memory().clone());
+        requests.publish_standing(&comparator);
+        Self {
+            requests: Arc::clone(requests),
+            comparator,
+            marker,
+            failure_throttle: Throttle::new(LOG_REPEAT_INTERVAL),
+            started_at: Instant::now(),
+        }
+    }
+
     fn with_view<T>(&mut self, call: impl FnOnce(&mut Comparator, LocalView<'_>) -> T) -> T {
         let state = &self.requests.state;
         let connected = state.active_since.read().len();
@@ -75,34 +83,87 @@ impl Task {
             cluster: &state.cluster(),
             releases: &state.peer_releases().known(),
             connected,
+            applied: state.progress().1,
             reader: &self.requests.reader(),
             database_bytes: state.db_size_in_use.load(Ordering::Relaxed).unsigned_abs(),
         };
         call(&mut self.comparator, view)
     }
 
-    async fn compare(&mut self, purpose: Purpose) -> Option<Comparison> {
+    /// Takes what has happened since the last call, and repeats what has failed.
+    pub(crate) async fn take_news(&mut self) {
+        self.publish().await;
+        // A member that has found a difference asks for the hashes again.
+        if self.requests.findings.take_hash_request()
+            && self.comparator.is_unsuspecting()
+            && self.has_objection().await
+        {
+            self.comparator.on_objection();
+        }
+    }
+
+    async fn has_objection(&self) -> bool {
+        let PeerRequests { state, tls, limits, .. } = &*self.requests;
+        let peer_client = PeerHttpClient::new(tls, limits.short_request());
+        let cluster = state.cluster();
+        let voters = cluster.voters().filter(|voter| is_connected(state, voter.id));
+        let requests = Vec::from_iter(voters.map(|voter| peer_client.version_of(voter, false)));
+        join_all(requests).await.iter().flatten().any(|version| version.standing.is_objecting())
+    }
+
+    /// See [`Comparator::poll`].
+    pub(crate) fn poll(&mut self) -> Option<Purpose> {
+        self.with_view(Comparator::poll)
+    }
+
+    /// See [`Comparator::plan`].
+    pub(crate) fn plan(&mut self, purpose: Purpose) -> Option<Plan> {
+        self.with_view(|comparator, view| comparator.plan(purpose, view))
+    }
+
+    /// Makes a comparison, if this member can catch up and another one can be asked.
+    pub(crate) async fn compare(&mut self, purpose: Purpose) -> Option<Comparison> {
         if self.with_view(|_, view| view.is_alone()) {
             return None;
         }
         self.requests.linearizable_read().await.ok()?;
-        let plan = self.with_view(|comparator, view| comparator.plan(purpose, view))?;
-        let mut comparison = query::compare(&self.requests, plan, false).await.ok()??;
-        if self.comparator.needs_wal(&comparison, &self.requests.state.cluster()) {
-            comparison.unlogged_put = self.search_wal(comparison.local.revision).await;
-        }
-        debug!(?purpose, ?comparison, "compared this member's data");
+        let plan = self.plan(purpose)?;
+        let query = Query::new(&self.requests, plan);
+        let mut comparison = query.compare(&self.requests).await.comparison?;
+        self.seek_flaw(&mut comparison).await;
         Some(comparison)
     }
 
-    async fn search_wal(&self, revision: i64) -> Option<i64> {
+    /// Examines this member's own files, if the comparison leaves open who is wrong.
+    pub(crate) async fn seek_flaw(&self, comparison: &mut Comparison) {
+        let state = &self.requests.state;
+        let Some(witness) = self.comparator.witness(comparison, &state.cluster()) else { return };
         let files = self.marker.files().clone();
         let reader = self.requests.reader();
-        let (committed, _) = self.requests.state.progress();
-        let search = move || find_unlogged_put(&files, &reader, revision, committed);
-        let revision = spawn_blocking(search).await.ok()??;
-        error!(revision, "this member's database has a value that its WAL does not have");
-        Some(revision)
+        let (committed, _) = state.progress();
+        let flaw = spawn_blocking(move || witness.examine(&files, &reader, committed)).await;
+        comparison.flaw = flaw.ok().flatten();
+        if let Some(flaw) = comparison.flaw
+            && comparison.standing != Standing::Outvoted
+        {
+            error!(error = %flaw, "this member's own files show that its data is wrong");
+        }
+    }
+
+    /// Takes the result of what [`Comparer::poll`] has returned, and publishes what follows.
+    pub(crate) async fn finish(&mut self, purpose: Purpose, comparison: Option<&Comparison>) {
+        debug!(?purpose, ?comparison, "compared this member's data");
+        self.with_view(|comparator, view| comparator.finish(purpose, comparison, view));
+        self.publish_dissenters();
+        self.publish().await;
+    }
+
+    async fn publish(&mut self) {
+        if self.requests.findings.take_snapshot() {
+            self.comparator.on_snapshot();
+        }
+        self.requests.publish_standing(&self.comparator);
+        self.update_marker().await;
     }
 
     /// Names the other members that differ. A member of etcd does not stop by itself.
@@ -122,18 +183,20 @@ impl Task {
         }
     }
 
-    /// Writes on another thread, because consensus runs on this one.
+    /// Writes on another thread, because consensus may run on this one.
     async fn update_marker(&mut self) {
-        let standing = self.comparator.standing();
-        if !self.marker.is_stale(standing) {
+        let memory = self.comparator.memory();
+        if memory == *self.marker.memory() {
             return;
         }
+        // A missing confirmation only leaves less evidence for a tie.
+        let is_vital = memory.standing != self.marker.memory().standing;
         let mut marker = self.marker.clone();
-        match spawn_blocking(move || marker.update(standing).map(|()| marker)).await {
+        match spawn_blocking(move || marker.update(memory).map(|()| marker)).await {
             Ok(Ok(marker)) => self.marker = marker,
-            Ok(Err(error)) if self.failure_throttle.is_due(Instant::now()) => error!(
+            Ok(Err(error)) if is_vital && self.failure_throttle.is_due(Instant::now()) => error!(
                 %error,
-                outvoted = standing == Standing::Outvoted,
+                stopped = self.comparator.standing().is_stopped(),
                 advice = "check this member's disk; a restart compares the data again",
                 "failed to record the result of a comparison"
             ),

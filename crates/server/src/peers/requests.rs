@@ -98,7 +98,7 @@ impl PeerRequests {
     /// Replaces the reader, because the state was replaced.
     pub(crate) fn replace_reader(&self, reader: mvcc::Reader) {
         *self.reader.lock() = reader;
-        self.findings.snapshot_installed.notify_one();
+        self.findings.on_snapshot();
     }
 
     /// Notifies the waiting task that its read may be served.

@@ -111,7 +111,7 @@ async fn report(
         age: lag.age(now),
         revisions_behind: lag.revisions(applied, now).filter(|behind| has_quorum || *behind > 0),
         has_quorum,
-        is_damaged: state.is_outvoted()
+        is_damaged: state.withholds_data()
             || reader.has_met_corruption()
             || alarms.iter().any(is_local_corruption),
         has_alarm: !alarms.is_empty(),

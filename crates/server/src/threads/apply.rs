@@ -23,7 +23,6 @@ use super::commit::CommitInput;
 use super::publisher::Publisher;
 use super::watch::{Notified, Watchers};
 use crate::LaunchError;
-use crate::heal::monitor::MonitorInput;
 use crate::peers::{Peers, members, snapshot};
 use crate::shared::Shared;
 use crate::shared::applied_index::AppliedIndex;
@@ -61,8 +60,6 @@ pub(crate) struct Outputs {
     pub(crate) commit: Sender<CommitInput>,
     /// The queue of the thread `scans`.
     pub(crate) peers: Peers,
-    /// The queue of the thread `self-heal`, if it runs.
-    pub(crate) monitor: Option<Sender<MonitorInput>>,
     pub(crate) disk_guard: DiskGuard,
 }
 
@@ -407,9 +404,6 @@ impl ApplyStage {
         self.watchers.on_users_changed();
         self.publisher.report_ready(&self.applier);
         members::replace(&self.outputs.peers.transport, self.applier.cluster());
-        if let Some(monitor) = &self.outputs.monitor {
-            let _ = monitor.send(MonitorInput::Installed);
-        }
     }
 
     /// Passes membership changes and snapshots to the transport.

@@ -40,7 +40,6 @@ use self::timer::Timer;
 use self::witnesses::Witnesses;
 use crate::LaunchError;
 use crate::heal::CorruptionExit;
-use crate::heal::monitor::MonitorInput;
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::shared::applied_index::AppliedIndex;
@@ -98,7 +97,7 @@ pub(crate) fn start(
     disk: Sender<DiskInput>,
     wal_dir: PathBuf,
     peers: &Peers,
-    monitor: Option<Sender<MonitorInput>>,
+    monitor: Option<Sender<raft::Message>>,
 ) -> Result<ConsensusHandle, LaunchError> {
     let heal_record = shared.self_heal.clone().map(|record| (record, replica.term_start()));
     let awaits_transfer = Arc::new(AtomicBool::new(true));
@@ -164,7 +163,7 @@ struct Consensus<C> {
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
-    monitor: Option<Sender<MonitorInput>>,
+    monitor: Option<Sender<raft::Message>>,
     /// With self-healing, its record and the term start that it was last given.
     heal_record: Option<(Arc<HealRecord>, TermStart)>,
     on_corruption: CorruptionExit,
@@ -450,7 +449,7 @@ impl<C: Clock> Consensus<C> {
             Effect::ResumeAppends(from) => self.peers.transport.resume_appends(from),
             Effect::DiscardAppends(from) => self.peers.transport.discard_appends(from),
             Effect::SendSnapshot(message) => match &self.monitor {
-                Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
+                Some(monitor) => drop(monitor.send(message)),
                 None => self.apply.send(apply::Input::SendSnapshot(message)),
             },
             Effect::Install(snapshot) => {

@@ -10,7 +10,6 @@ use apply::Applier;
 use bytes::Bytes;
 use platform::{Disk, OsDisk};
 use replica::Event;
-use replica::comparison::Marker;
 use replica::data_dir::DataDir;
 use replica::origin::Origin;
 use rpc::{AccessLog, ForwardedRequest, Redundancy};
@@ -59,8 +58,7 @@ pub(crate) fn start<D: Disk>(
     let version_pin = identity.version_pin;
     let failover_detector = Arc::clone(&identity.failover_detector);
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
-    let marker = Marker::load(shared.config.files());
-    requests.publish_standing(marker.standing());
+    let comparer = comparison::Comparer::new(&requests, shared.config.files());
     let version = version_pin.version_for_peers(applier.cluster().version());
     let transport =
         start_transport(shared, tls, snapshotter, Arc::clone(&requests), version, identity)?;
@@ -75,9 +73,9 @@ pub(crate) fn start<D: Disk>(
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     comparison::register_metrics(&shared.metrics, &requests);
-    // Self-healing drives the comparator from its own thread.
+    // Self-healing takes the same steps on its own thread.
     if shared.self_heal.is_none() {
-        transport.handle().spawn(comparison::run(Arc::clone(&requests), marker));
+        transport.handle().spawn(comparison::run(comparer));
     }
     let intervals = comparison::AlarmIntervals::new(shared.config);
     transport.handle().spawn(comparison::raise_alarms(Arc::clone(&requests), intervals));

@@ -156,8 +156,9 @@ impl World {
     /// Whether the leader finds no majority for a hash, which happens if a deciding voter needs a
     /// snapshot.
     pub(crate) fn is_tied(&self) -> bool {
-        let leader = self.leader().and_then(|leader| self.nodes[leader].monitor());
-        leader.is_some_and(|(monitor, _)| monitor.last_result() == Some(HashCheckResult::Disputed))
+        let Some(host) = self.leader().map(|leader| &self.nodes[leader]) else { return false };
+        let result = host.monitor().and_then(|(monitor, _)| monitor.last_result());
+        result == Some(HashCheckResult::Disputed) || host.standing().is_tied()
     }
 
     /// Why the members need an operator, if they do. An etcd member reports no history, so it

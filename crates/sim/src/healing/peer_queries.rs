@@ -2,16 +2,15 @@
 //! over the peer port.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
 
 use cluster::{Cluster, Member};
-use heal::{Answer, HashCheck, PeerHash, PeerReport, PeerResponses};
+use heal::{Answer, PeerReport, PeerResponses};
 use replica::Event;
 
+use super::hash_checks::PendingCheck;
 use super::{HealingTask, url};
 use crate::plan::SECOND;
-use crate::process::catch_panic;
 use crate::request_id;
 use crate::world::{Node, World};
 
@@ -21,7 +20,7 @@ const QUERY_TIMEOUT: u64 = SECOND;
 const QUERY_READ_ID_PREFIX: u64 = request_id::new(0, 2, 0);
 
 /// A linearizable read at some members. Startup recovery has one such round. A hash check has one
-/// for the member itself, and then one for the others.
+/// for the member itself, one for the others, and another one for itself.
 #[derive(Debug, Default)]
 pub(super) struct QueryRound {
     id: u64,
@@ -29,10 +28,8 @@ pub(super) struct QueryRound {
     expected_responses: usize,
     /// The incarnation and the members of each node whose read has succeeded.
     responses: BTreeMap<usize, (u64, Cluster)>,
-    /// The revisions of a hash check.
-    revisions: Vec<i64>,
-    /// What a hash check has found in its first round.
-    hash_check: Option<HashCheck>,
+    /// What a hash check has found in its earlier rounds.
+    pub(super) check: Option<PendingCheck>,
 }
 
 /// A member that dials a peer URL.
@@ -46,10 +43,6 @@ pub(super) struct Dialer {
 impl QueryRound {
     pub(super) fn is_complete(&self, now: u64) -> bool {
         self.responses.len() == self.expected_responses || self.deadline <= now
-    }
-
-    pub(super) fn has_queried_peers(&self) -> bool {
-        self.hash_check.is_some()
     }
 }
 
@@ -65,16 +58,9 @@ impl Node {
         })
     }
 
-    fn hash_report(&self, revisions: &[i64], is_current: bool) -> Option<PeerResponses> {
-        let reader = &self.process.as_ref()?.reader;
-        let hash = |revision: &i64| match catch_panic(|| Ok(reader.hash_kv(*revision))).ok()? {
-            Ok((hash, _)) => Some(PeerHash::Known(hash)),
-            Err(mvcc::Error::Compacted) => Some(PeerHash::Compacted),
-            Err(mvcc::Error::Future) => Some(PeerHash::Future),
-            Err(_) => None,
-        };
-        let hashes = revisions.iter().map(hash).collect();
-        Some(PeerResponses { is_current, peer_report: self.peer_report(), hashes })
+    fn hash_report(&self, revision: i64, is_current: bool) -> Option<PeerResponses> {
+        let hash = self.respond(revision, is_current)?.hash;
+        Some(PeerResponses { is_current, peer_report: self.peer_report(), hash })
     }
 }
 
@@ -91,7 +77,13 @@ impl World {
         (0..self.nodes.len()).filter(responds).collect()
     }
 
-    fn start_query_round(&mut self, node: usize, targets: &[usize], mut query_round: QueryRound) {
+    pub(super) fn start_query_round(
+        &mut self,
+        node: usize,
+        targets: &[usize],
+        check: Option<PendingCheck>,
+    ) {
+        let mut query_round = QueryRound { check, ..QueryRound::default() };
         query_round.id = QUERY_READ_ID_PREFIX | self.rng.below(1 << 40);
         query_round.deadline = self.now + QUERY_TIMEOUT;
         for other in targets {
@@ -128,7 +120,7 @@ impl World {
     }
 
     pub(super) fn start_recovery_round(&mut self, node: usize) {
-        self.start_query_round(node, &self.reachable(node), QueryRound::default());
+        self.start_query_round(node, &self.reachable(node), None);
     }
 
     /// The members that dial the URL of a node.
@@ -168,7 +160,7 @@ impl World {
             let is_current = responders.contains(&other);
             let compared_revision = copy_revision.or(recovery.revision_to_compare());
             let hash_report = compared_revision
-                .and_then(|revision| self.nodes[other].hash_report(&[revision], is_current));
+                .and_then(|revision| self.nodes[other].hash_report(revision, is_current));
             responses
                 .peer_responses
                 .extend(hash_report.map(|hash_report| (url(other), hash_report)));
@@ -221,65 +213,5 @@ impl World {
             }
             _ => None,
         }
-    }
-
-    pub(super) fn start_hash_check(&mut self, node: usize, revisions: Vec<i64>) {
-        self.start_query_round(node, &[node], QueryRound { revisions, ..QueryRound::default() });
-    }
-
-    /// Records the member's own hashes, and has the others catch up. Without a quorum they could
-    /// not.
-    pub(super) fn continue_hash_check(&mut self, node: usize, query_round: QueryRound) {
-        let is_current = query_round.responses.contains_key(&node);
-        let local = self.nodes[node].peer_report().unwrap_or_default();
-        let hash_check = Some(HashCheck { is_current, own: local, ..HashCheck::default() });
-        let mut others = self.reachable(node);
-        others.retain(|other| is_current && *other != node);
-        self.start_query_round(
-            node,
-            &others,
-            QueryRound { revisions: query_round.revisions, hash_check, ..QueryRound::default() },
-        );
-    }
-
-    fn check_database(&self, node: usize, revisions: &[i64]) -> Result<Vec<mvcc::KvHash>, String> {
-        let process = self.nodes[node].process.as_ref().expect("a monitor ends with its process");
-        let checked = catch_panic(|| Ok(heal::check_database(&process.reader, revisions)));
-        checked.unwrap_or_else(|panic| Err(format!("{panic:?}")))
-    }
-
-    pub(super) fn hash_check(
-        &mut self,
-        node: usize,
-        query_round: QueryRound,
-    ) -> io::Result<HashCheck> {
-        let responders = self.live_responders(&query_round);
-        let mut hash_check = query_round.hash_check.unwrap_or_default();
-        let mut checked = self.check_database(node, &query_round.revisions);
-        if checked.is_err() {
-            self.repair_running(node)?;
-            checked = self.check_database(node, &query_round.revisions);
-        }
-        match checked {
-            Ok(hashes) => hash_check.hashes = hashes,
-            Err(corruption) => hash_check.damage = Some(corruption),
-        }
-        let process = self.nodes[node].process.as_ref().expect("a monitor ends with its process");
-        for other in self.reachable(node) {
-            // As in the server, the response from a URL counts for the voter that is listed with
-            // it, unless it is of another cluster.
-            let mut voters = process.applier.cluster().voters();
-            if let Some(voter) =
-                voters.find(|member| member.peer_urls == [url(other)] && member.id != process.id)
-                && self.cluster_of(other) == self.cluster_of(node)
-            {
-                let hash_report = self.nodes[other]
-                    .hash_report(&query_round.revisions, responders.contains(&other));
-                hash_check
-                    .peer_responses
-                    .extend(hash_report.map(|hash_report| (voter.id, hash_report)));
-            }
-        }
-        Ok(hash_check)
     }
 }

@@ -96,7 +96,7 @@ pub struct Node {
     pub is_emptied: bool,
     /// Whether a bit has ever flipped on its disk. A `.snap` file stays corrupted after a start.
     pub has_flipped_bit: bool,
-    /// The comparisons of its process, unless self-healing makes them.
+    /// The comparisons of its process.
     pub(crate) comparisons: Option<ComparisonTask>,
     /// Its self-healing, in runs that have it.
     pub healing: HealingState,

@@ -50,14 +50,14 @@ fn an_outvoted_member_gives_up_leadership_and_stays_stopped_across_a_restart() {
 }
 
 #[test]
-fn a_tie_does_not_stop_the_member_with_the_right_data() {
+fn a_member_whose_own_files_contradict_it_loses_a_tie() {
     let mut world = quiet_world();
     world.kill(2);
     world.corrupt_silently(0);
     world.after(0, Action::Boot(0));
     run_for(&mut world, 10);
-    assert!(world.nodes[0].standing().is_contradicted());
-    assert!(world.serving().contains(&1));
+    assert_eq!(world.nodes[0].standing(), Standing::Outvoted);
+    assert_eq!(world.serving(), [1]);
 
     world.after(0, Action::Boot(2));
     run_for(&mut world, 10);

@@ -11,7 +11,7 @@ use standby::Requirement;
 
 use super::{HttpResponse, Shared, TEXT, error, nosniff, query_values};
 use crate::Redundancy;
-use crate::member::outvoted::OUTVOTED;
+use crate::member::outvoted;
 
 /// How long the check `redundancy` waits for the other members.
 const REDUNDANCY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -92,9 +92,9 @@ impl Check {
     }
 }
 
-/// Fails if a majority contradicts this member's data.
+/// Fails if this member's data is wrong, or may be.
 fn check_standing(shared: &Shared) -> Result<(), String> {
-    if shared.state.is_outvoted() { Err(OUTVOTED.to_owned()) } else { Ok(()) }
+    outvoted::reason(&shared.state).map_or(Ok(()), |reason| Err(reason.to_owned()))
 }
 
 async fn await_redundancy(shared: &Shared) -> Result<(), String> {

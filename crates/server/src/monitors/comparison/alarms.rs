@@ -9,7 +9,7 @@ use gotext::std_duration;
 use replica::comparison::{Comparison, Plan, UNIDENTIFIED_MEMBER, Vote};
 use tracing::{error, info, warn};
 
-use super::query::compare;
+use super::query::Query;
 use crate::Config;
 use crate::monitors::leader_timer::LeaderTimer;
 use crate::peers::requests::PeerRequests;
@@ -62,6 +62,12 @@ async fn wait(timer: &mut Option<LeaderTimer>, state: &rpc::State) {
     }
 }
 
+async fn compare(requests: &PeerRequests, plan: Plan) -> Result<Option<Comparison>, String> {
+    let query = Query { logs_failures: true, ..Query::new(requests, plan) };
+    let answers = query.compare(requests).await;
+    answers.failure.map_or(Ok(answers.comparison), Err)
+}
+
 /// The periodic check. A difference counts only if a second comparison shows it too, because a
 /// hash of etcd can be wrong during a compaction.
 async fn check_newest(requests: &PeerRequests) -> Result<(), String> {
@@ -69,8 +75,8 @@ async fn check_newest(requests: &PeerRequests) -> Result<(), String> {
     let mut peers_checked = 0;
     for is_second in [false, true] {
         let plan = Plan::newest(&requests.reader());
-        let Some(comparison) = compare(requests, plan, true).await? else { break };
-        peers_checked = comparison.responses.len();
+        let Some(comparison) = compare(requests, plan).await? else { break };
+        peers_checked = comparison.responses.values().filter(|peer| peer.hash.is_some()).count();
         record_dissenters(requests, &comparison);
         let ids = comparison.alarms(&requests.state.cluster());
         if ids.is_empty() {
@@ -119,7 +125,7 @@ async fn check_compactions(requests: &PeerRequests, verified_revision: &mut i64)
     for hash in hashes.into_iter().rev() {
         hashes_checked += 1;
         let plan = Plan { revision: hash.revision, asks_etcd: true };
-        let Ok(Some(comparison)) = compare(requests, plan, true).await else { continue };
+        let Ok(Some(comparison)) = compare(requests, plan).await else { continue };
         let has_dissenter = record_dissenters(requests, &comparison);
         let cluster = requests.state.cluster();
         let ids = comparison.alarms(&cluster);

@@ -1,4 +1,5 @@
-//! The metrics about members whose data differs. While there is none, they have no series.
+//! The metrics about members whose data differs. A gauge has a series only for such a member, so
+//! a healthy cluster shows none.
 
 use std::sync::{Arc, Weak};
 
@@ -7,6 +8,7 @@ use metrics::Metrics;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
+use replica::comparison::Standing;
 
 use crate::peers::requests::PeerRequests;
 
@@ -30,8 +32,13 @@ pub(crate) fn register_metrics(metrics: &Metrics, requests: &Arc<PeerRequests>) 
     metrics.show(vec![
         gauge(
             "etcd_server_data_outvoted",
-            "1 while a majority contradicts this member's data, so that it does not serve.",
-            outvoted_member,
+            "1 while this member's data is known to be wrong, so that it does not serve.",
+            |requests| local_member(requests, |standing| standing == Standing::Outvoted),
+        ),
+        gauge(
+            "etcd_server_data_disputed",
+            "1 while this member serves no keys, because the voters differ and no majority decides.",
+            |requests| local_member(requests, Standing::is_tied),
         ),
         gauge(
             "etcd_server_learner_data_differs",
@@ -41,8 +48,8 @@ pub(crate) fn register_metrics(metrics: &Metrics, requests: &Arc<PeerRequests>) 
     ]);
 }
 
-fn outvoted_member(requests: &PeerRequests) -> Vec<u64> {
-    Vec::from_iter(requests.state.is_outvoted().then_some(requests.state.member_id))
+fn local_member(requests: &PeerRequests, applies: fn(Standing) -> bool) -> Vec<u64> {
+    Vec::from_iter(applies(requests.findings.standing()).then_some(requests.state.member_id))
 }
 
 fn differing_learners(requests: &PeerRequests) -> Vec<u64> {

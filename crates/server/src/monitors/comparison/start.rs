@@ -1,6 +1,7 @@
 //! etcd's initial corruption check, which runs before clients are served.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Cluster, hex};
@@ -36,17 +37,19 @@ pub(crate) fn check_at_start(
     );
     let query = Query {
         plan: Plan::newest(reader),
-        cluster,
-        reader,
+        cluster: Arc::new(cluster.clone()),
+        reader: reader.clone(),
         peer_client: PeerHttpClient::new(tls, timeout),
         database_bytes: 0,
         awaits_peers: false,
+        report: None,
         logs_failures: true,
     };
-    let comparison = block_on(query.run()).map_err(|err| check_failed(&err))?;
-    let comparison = comparison
-        .map_err(|err| check_failed(&format!("{local_id} failed to fetch hash ({err})")))?;
-    if let Some(comparison) = comparison {
+    let answers = block_on(query.run()).map_err(|err| check_failed(&err))?;
+    if let Some(err) = answers.failure {
+        return Err(check_failed(&format!("{local_id} failed to fetch hash ({err})")));
+    }
+    if let Some(comparison) = answers.comparison {
         log_responses(cluster, &comparison);
         if matches!(comparison.verdict(cluster), Verdict::Disputed | Verdict::Outvoted) {
             return Err(check_failed(&format!("{local_id} found data inconsistency with peers")));
@@ -60,7 +63,8 @@ fn log_responses(cluster: &Cluster, comparison: &Comparison) {
     let local = comparison.local;
     let votes = comparison.votes().others;
     for (id, response) in &comparison.responses {
-        let (remote, message) = match response.hash {
+        let Some(hash) = response.hash else { continue };
+        let (remote, message) = match hash {
             PeerHash::Known(remote) if remote.hash == local.hash => continue,
             PeerHash::Known(remote) if votes.contains_key(id) => {
                 (Some(remote), "found different hash values from remote peer")
