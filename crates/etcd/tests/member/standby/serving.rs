@@ -140,9 +140,10 @@ fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_cr
     let client = server.client();
     let create = kv::watch("", "", 0);
     assert!(is_unavailable(client.call::<()>("Watch/Watch", &create), "staleness"));
-    // The empty transaction reads nothing, and so counts as serializable.
+    let range = pb::RangeRequest { serializable: true, ..kv::range("first", "") };
+    let txn = kv::txn([pb::request_op::Request::RequestRange(range)]);
+    assert!(is_unavailable(client.call::<()>("KV/Txn", &txn), "staleness"));
     for method in [
-        "KV/Txn",
         "Lease/LeaseLeases",
         "Maintenance/Snapshot",
         "Maintenance/Hash",
