@@ -139,10 +139,11 @@ impl<D: Disk> Wal<D> {
         if needs_fsync {
             file.sync_data().context("sync", &tmp)?;
         }
+        // A process that finds the segment relies on these, even if this one is killed first.
+        disk.sync_parents(dir, usize::MAX).context("sync the parents of", dir)?;
         let name = SegmentName { seq: 0, index: 0 };
         disk.rename(&tmp, &dir.join(name.to_string())).context("rename", &tmp)?;
         disk.sync_dir(dir).context("sync", dir)?;
-        disk.sync_parents(dir, usize::MAX).context("sync the parents of", dir)?;
         Ok(Self {
             disk,
             dir: dir.to_owned(),

@@ -493,14 +493,14 @@ fn only_the_newest_copies_of_torn_segments_stay() {
     assert_eq!(wal::purge(&disk, dir(), 0).expect("no fault"), [name(2)]);
 }
 
-/// Fails the fsync of the directory that contains the WAL's directory.
+/// Fails the fsync of the directory that is this many levels above the WAL's directory.
 #[derive(Clone, Debug)]
-struct FailingParent(ErrorKind);
+struct FailingParent(usize, ErrorKind);
 
 impl Layer for FailingParent {
     fn before(&self, path: &Path, call: Call<'_>) -> std::io::Result<()> {
-        let is_parent = call == Call::SyncDir && Some(path) == dir().parent();
-        if is_parent { Err(self.0.into()) } else { Ok(()) }
+        let is_parent = call == Call::SyncDir && Some(path) == dir().ancestors().nth(self.0);
+        if is_parent { Err(self.1.into()) } else { Ok(()) }
     }
 }
 
@@ -514,10 +514,24 @@ fn a_parent_that_cannot_be_fsynced_is_accepted_unless_its_disk_fails() {
         (ErrorKind::StorageFull, false),
         (ErrorKind::Other, false),
     ] {
-        let disk = Layered::new(disk(), FailingParent(error));
-        let is_created = Wal::create(disk.clone(), dir(), &METADATA, options(4096)).is_ok();
-        let is_opened = Wal::open(disk, dir(), &SnapshotRecord::default(), options(4096)).is_ok();
+        let failing = |disk| Layered::new(disk, FailingParent(1, error));
+        let is_created = Wal::create(failing(disk()), dir(), &METADATA, options(4096)).is_ok();
+        let disk = disk();
+        drop(create(&disk, 4096));
+        let start = SnapshotRecord::default();
+        let is_opened = Wal::open(failing(disk), dir(), &start, options(4096)).is_ok();
         assert_eq!([is_created, is_opened], [is_accepted; 2], "{error}");
+    }
+}
+
+#[test]
+fn an_interrupted_creation_leaves_no_wal_below_a_directory_that_is_not_durable() {
+    for level in 1..dir().ancestors().count() {
+        let disk = disk();
+        let failing = Layered::new(disk.clone(), FailingParent(level, ErrorKind::Other));
+        assert!(Wal::create(failing, dir(), &METADATA, options(4096)).is_err(), "level {level}");
+        assert!(!wal::exists(&disk, dir()).expect("no fault"), "level {level}");
+        drop(create(&disk, 4096));
     }
 }
 
