@@ -30,6 +30,8 @@ pub(crate) struct CommitWaiters {
     view_waiters: Vec<Waiter>,
     /// Messages to members that need a snapshot.
     snapshot_transfers: Vec<(Message, BatchState)>,
+    /// Raft's current term, as far as it was reported.
+    term: u64,
     defrag_queue: DefragQueue,
     /// Requests to respond to after the compaction to a revision has removed its last record.
     physical_compactions: VecDeque<PhysicalCompaction>,
@@ -80,6 +82,7 @@ impl CommitWaiters {
             snapshot: None,
             view_waiters: Vec::new(),
             snapshot_transfers: Vec::new(),
+            term: 0,
             defrag_queue: DefragQueue::default(),
             physical_compactions: VecDeque::new(),
             compaction_waiters: Vec::new(),
@@ -94,6 +97,10 @@ impl CommitWaiters {
 
     pub(crate) fn queue_snapshot_transfer(&mut self, message: Message) {
         self.snapshot_transfers.push((message, BatchState::Open));
+    }
+
+    pub(crate) fn set_term(&mut self, term: u64) {
+        self.term = term;
     }
 
     /// Whether an operation waits for a view of the database file, which may be read when it is
@@ -346,10 +353,11 @@ impl CommitWaiters {
         {
             let view = view();
             let metadata = snapshot_metadata(&view);
-            // The message has waited for so long that a later leader's entries are applied. Raft
-            // has forgotten it, and its receiver would have a log that is ahead of its term.
+            // The message has outlived its term, and Raft has forgotten it. The database may have
+            // entries, also of old terms, that only a later leader has committed. Its receiver
+            // would acknowledge them to a leader in between, who may have others.
             // DIFF(etcd): etcd sends it.
-            if metadata.term > message.term {
+            if self.term.max(metadata.term) > message.term {
                 continue;
             }
             message.snapshot = Some(Box::new(Snapshot { data: data(), metadata }));

@@ -22,6 +22,7 @@ impl Applier {
         now: Duration,
         out: &mut Output,
     ) {
+        self.commit_waiters.set_term(term);
         self.has_leader = leader != 0;
         if !self.has_leader {
             self.start_catching_up();

@@ -80,3 +80,24 @@ fn a_snapshot_that_has_waited_beyond_its_term_is_not_sent() {
         assert!(check_full_disk(&mut member).snapshots.is_empty());
     }
 }
+
+#[test]
+fn a_snapshot_of_an_earlier_term_is_not_sent_even_if_it_has_no_later_entry() {
+    for is_queued_first in [true, false] {
+        let mut member = with_unwritten_put();
+        let term = member.applier.applied().term;
+        let mut inputs = [
+            Input::LeaderChanged { term: term + 2, leader: 2 },
+            Input::SendSnapshot(raft::Message { term, ..Default::default() }),
+        ];
+        if is_queued_first {
+            inputs.reverse();
+        }
+        for input in inputs {
+            assert!(member.handle(input).snapshots.is_empty());
+        }
+        for _ in 0..3 {
+            assert!(check_full_disk(&mut member).snapshots.is_empty());
+        }
+    }
+}
