@@ -34,6 +34,10 @@ pub use self::traces::Tracing;
 /// The default backend quota: 2 GiB, as in etcd.
 pub const DEFAULT_QUOTA_BYTES: i64 = settings::DEFAULT_QUOTA_BYTES;
 
+/// The limit of [`Config::max_request_bytes`]. Such a request fits into a message between members,
+/// and four such values fit into a leaf that bbolt can read. bbolt splits only larger leaves.
+const REQUEST_BYTES_MAX: usize = 500 << 20;
+
 /// The configuration of a member. [`Default`] has etcd's defaults.
 ///
 /// It may gain fields, so end a literal with `..Config::default()`. Further settings are in
@@ -142,7 +146,7 @@ pub struct Config {
     pub memory_mlock: bool,
     /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
-    /// The largest request, in bytes.
+    /// The largest request, in bytes. More than 500 MiB means 500 MiB.
     pub max_request_bytes: usize,
     /// The maximum number of concurrent streams per connection.
     pub max_concurrent_streams: u32,
@@ -205,7 +209,8 @@ impl Config {
     pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_REACTOR as usize;
 
     /// Replaces 0 by the default where 0 means the default. [`Config::backend_batch_interval`]
-    /// stays 0, since no other value means the same.
+    /// stays 0, since no other value means the same. Lowers [`Config::max_request_bytes`] to its
+    /// limit.
     #[must_use]
     pub fn with_defaults(mut self) -> Self {
         /// The default of gRPC for Go.
@@ -233,6 +238,8 @@ impl Config {
         );
         // DIFF(etcd): in etcd, 0 logs every request; here, it means the default.
         fill(&mut self.warning_apply_duration, table::WARNING_APPLY_DURATION.default_value());
+        // DIFF(etcd): etcd accepts requests that it can neither replicate nor store.
+        self.max_request_bytes = self.max_request_bytes.min(REQUEST_BYTES_MAX);
         if let Some(Discovery::Service(service)) = &mut self.discovery
             && let Some(tls) = &mut service.tls
         {
@@ -280,5 +287,25 @@ impl Config {
         } else {
             self.data_dir.clone()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request_limit(max_request_bytes: usize) -> usize {
+        Config { max_request_bytes, ..Config::default() }.with_defaults().max_request_bytes
+    }
+
+    #[test]
+    fn the_largest_request_can_be_replicated_and_stored() {
+        const OVERHEAD_BYTES: usize = 1 << 20;
+        for configured in [512 << 20, 2 << 30, usize::MAX] {
+            let bytes = request_limit(configured).saturating_add(OVERHEAD_BYTES);
+            assert!(bytes as u64 <= transport::codec::MESSAGE_BYTES_MAX, "{configured}");
+            assert!(4 * bytes <= bolt::VALUE_BYTES_MAX, "{configured}");
+        }
+        assert_eq!([0, 10 << 20, 500 << 20].map(request_limit), [0, 10 << 20, 500 << 20]);
     }
 }
