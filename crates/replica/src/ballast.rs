@@ -97,8 +97,8 @@ impl<D: Disk> Ballast<D> {
     }
 
     /// Releases or reserves space as needed, and then measures the disks. `wanted_bytes` is
-    /// [`apply::Applier::wanted_disk_bytes`], and `snapshot_index` is [`wal::Wal::snapshot_index`].
-    pub fn measure(&mut self, now: Duration, wanted_bytes: u64, snapshot_index: u64) -> DiskSpace {
+    /// [`apply::Applier::wanted_disk_bytes`], and `purge_limit` is [`wal::Wal::purge_limit`].
+    pub fn measure(&mut self, now: Duration, wanted_bytes: u64, purge_limit: u64) -> DiskSpace {
         let mut space = self.disk_space();
         let target_free = wanted_bytes + space.log_needed();
         // The WAL's prepared segment stays until the first write after the setting is turned on.
@@ -113,7 +113,7 @@ impl<D: Disk> Ballast<D> {
             self.allocate_ballast(now, space.log_free);
             space = self.disk_space();
         }
-        while space.log_free < target_free && self.purge_oldest_segment(snapshot_index) {
+        while space.log_free < target_free && self.purge_oldest_segment(purge_limit) {
             space = self.disk_space();
         }
         if space.log_free < wanted_bytes + self.segment_bytes && self.release() {
@@ -129,7 +129,7 @@ impl<D: Disk> Ballast<D> {
         path: &Path,
         call: Call<'_>,
         waited: Duration,
-        snapshot_index: u64,
+        purge_limit: u64,
     ) -> DiskFullAction {
         let mut has_hidden_limit =
             self.reported_free(path.parent().unwrap_or(path)) >= 2 * self.segment_bytes;
@@ -149,7 +149,7 @@ impl<D: Disk> Ballast<D> {
         // preallocation.
         let is_preallocation = matches!(call, Call::Preallocate(_));
         let mut has_freed = !is_preallocation && self.release();
-        while self.purge_oldest_segment(snapshot_index) {
+        while self.purge_oldest_segment(purge_limit) {
             has_freed = true;
         }
         if has_freed {
@@ -238,11 +238,11 @@ impl<D: Disk> Ballast<D> {
     }
 
     /// Removes the oldest segment if it is not needed, whatever `--max-wals` says.
-    fn purge_oldest_segment(&self, snapshot_index: u64) -> bool {
+    fn purge_oldest_segment(&self, purge_limit: u64) -> bool {
         if known_bug!("released-wal-not-purged") {
             return false;
         }
-        wal::purge_oldest(&self.files.disk, &self.files.wal_dir, snapshot_index).unwrap_or(false)
+        wal::purge_oldest(&self.files.disk, &self.files.wal_dir, purge_limit).unwrap_or(false)
     }
 
     fn has_file(&self, name: &str) -> bool {

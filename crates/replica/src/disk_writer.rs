@@ -76,7 +76,7 @@ pub enum DiskProgress<'a> {
     SnapshotSaved(u64),
     /// The retention has changed, so a purge should follow soon.
     RetentionChanged,
-    /// The inputs are written. This is the [`wal::Wal::snapshot_index`] after them.
+    /// The inputs are written. This is the [`wal::Wal::purge_limit`] after them.
     BatchWritten(u64),
     /// Files that are no longer needed could not be removed.
     RemovalFailed(wal::Error),
@@ -122,6 +122,11 @@ impl<D: Disk, L: Disk> DiskWriter<D, L> {
     /// See [`wal::Wal::snapshot_index`].
     pub fn snapshot_index(&self) -> u64 {
         self.files.log.snapshot_index()
+    }
+
+    /// See [`wal::Wal::purge_limit`].
+    pub fn purge_limit(&self) -> u64 {
+        self.files.log.purge_limit()
     }
 
     /// The directory of the snapshot files.
@@ -239,7 +244,7 @@ impl<D: Disk, L: Disk> DiskWriter<D, L> {
         if let Some(snapshot) = self.postponed_snapshot.take() {
             self.save_snapshot(snapshot, report)?;
         }
-        report(DiskProgress::BatchWritten(self.snapshot_index()));
+        report(DiskProgress::BatchWritten(self.purge_limit()));
         Ok(())
     }
 

@@ -60,15 +60,15 @@ pub fn purge_while<D: Disk>(
     Ok(removed)
 }
 
-/// Removes the oldest segment, unless it is locked or a restart from the snapshot at the index
-/// `snapshot_index` ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike
-/// [`purge`], this is safe after the WAL was closed.
+/// Removes the oldest segment, unless it is locked or a restart would need it according to `limit`
+/// ([`Wal::purge_limit`]). Returns whether it did. Unlike [`purge`], this is safe after the WAL was
+/// closed.
 ///
 /// # Errors
 /// If the disk fails.
-pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, snapshot_index: u64) -> Result<bool, Error> {
+pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, limit: u64) -> Result<bool, Error> {
     match names::segments(disk, dir)?[..] {
-        [oldest, next, ..] if next.index < snapshot_index => {
+        [oldest, next, ..] if next.index < limit => {
             remove_released(disk, dir, &oldest.to_string(), || true)
         }
         _ => Ok(false),

@@ -18,7 +18,7 @@ pub struct Reading {
     pub(crate) replayer: Replayer,
     /// Whether the snapshot's record lies before the segment that has its index in the name. etcd
     /// gives a segment too low a name if it has restarted without an entry at that index.
-    is_record_earlier: bool,
+    pub(crate) is_record_earlier: bool,
     /// The segments that were read.
     names: Vec<SegmentName>,
     /// The end of the last valid record in the last of them.

@@ -61,6 +61,8 @@ pub struct Wal<D: Disk> {
     last_index: u64,
     /// The newest snapshot that a restart would find in the WAL.
     snapshot_index: u64,
+    /// The snapshot that the WAL was opened at, if the segments' names do not lead to its record.
+    misplaced_snapshot: Option<u64>,
     /// A newer snapshot that is recorded, but which a restart would ignore, because the commit
     /// index on disk is below it.
     uncommitted_snapshot: Option<u64>,
@@ -152,6 +154,7 @@ impl<D: Disk> Wal<D> {
             state: HardState::default(),
             last_index: 0,
             snapshot_index: 0,
+            misplaced_snapshot: None,
             uncommitted_snapshot: None,
             pending_release: None,
             segments: vec![Segment { name, file }],
@@ -206,7 +209,7 @@ impl<D: Disk> Wal<D> {
         let sources = segments.iter().zip(&segment_lens);
         let sources =
             sources.map(|(s, &len)| SegmentSource { name: s.name, file: &s.file, len }).collect();
-        let Reading { start_snapshot, mut replayer, offset, crc, .. } =
+        let Reading { start_snapshot, mut replayer, is_record_earlier, offset, crc, .. } =
             reading.read_to_end(dir, sources)?;
 
         let tail = segments.last().expect("a log has a segment");
@@ -241,6 +244,7 @@ impl<D: Disk> Wal<D> {
             state: replayer.replay.hard_state,
             last_index: replayer.last_index,
             snapshot_index: start_snapshot.index,
+            misplaced_snapshot: is_record_earlier.then_some(start_snapshot.index),
             uncommitted_snapshot: None,
             pending_release: None,
             segments,
@@ -434,6 +438,13 @@ impl<D: Disk> Wal<D> {
     /// or a later one that the commit index on disk has reached.
     pub fn snapshot_index(&self) -> u64 {
         self.snapshot_index
+    }
+
+    /// A restart does not need a segment if the next one has a lower index than this in its name.
+    /// It is [`Wal::snapshot_index`], or 0 while that snapshot's record lies before a segment that
+    /// etcd has named too low.
+    pub fn purge_limit(&self) -> u64 {
+        if self.misplaced_snapshot == Some(self.snapshot_index) { 0 } else { self.snapshot_index }
     }
 
     /// Bytes written through this `Wal`, for the counter `etcd_disk_wal_write_bytes_total`.

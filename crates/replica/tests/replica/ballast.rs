@@ -46,7 +46,7 @@ impl Member {
     }
 
     fn measure(&mut self, second: u64, wanted: u64) -> apply::DiskSpace {
-        self.reserve.measure(Duration::from_secs(second), wanted, self.log.snapshot_index())
+        self.reserve.measure(Duration::from_secs(second), wanted, self.log.purge_limit())
     }
 
     /// Adds an eighth of a segment to the database, as the server would. Returns whether there was
@@ -62,7 +62,7 @@ impl Member {
     fn refuse(&mut self, second: u64, name: &str, waited: Duration) -> DiskFullAction {
         let now = Duration::from_secs(second);
         let path = Path::new(SNAP).join(name);
-        self.reserve.handle_full(now, &path, Call::SetLen(0), waited, self.log.snapshot_index())
+        self.reserve.handle_full(now, &path, Call::SetLen(0), waited, self.log.purge_limit())
     }
 }
 

@@ -47,7 +47,7 @@ struct Inner {
     /// The disk thread uses these for each append, and must not wait for a measurement.
     is_enabled: AtomicBool,
     short_segments: AtomicBool,
-    snapshot_index: AtomicU64,
+    purge_limit: AtomicU64,
     /// Whether auto-free was on when the member last watched its disks.
     has_auto_free: AtomicBool,
 }
@@ -68,7 +68,7 @@ impl DiskGuard {
             purged_at: Mutex::default(),
             is_enabled: AtomicBool::new(false),
             short_segments: AtomicBool::new(false),
-            snapshot_index: AtomicU64::new(0),
+            purge_limit: AtomicU64::new(0),
             has_auto_free: AtomicBool::new(false),
         }))
     }
@@ -101,9 +101,9 @@ impl DiskGuard {
         self.0.clock.monotonic() < *self.0.full_until.lock()
     }
 
-    /// Records [`wal::Wal::snapshot_index`].
-    pub(crate) fn set_snapshot_index(&self, index: u64) {
-        self.0.snapshot_index.store(index, Ordering::Relaxed);
+    /// Records [`wal::Wal::purge_limit`].
+    pub(crate) fn set_purge_limit(&self, index: u64) {
+        self.0.purge_limit.store(index, Ordering::Relaxed);
     }
 
     /// Sets whether a blocked write may time out. See [`Ballast::set_dispensable`].
@@ -113,11 +113,11 @@ impl DiskGuard {
 
     /// See [`Ballast::measure`].
     pub(crate) fn measure(&self, needed_bytes: u64) -> DiskSpace {
-        let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
+        let purge_limit = self.0.purge_limit.load(Ordering::Relaxed);
         let space = self.0.space_reserve.lock().measure(
             self.0.clock.monotonic(),
             needed_bytes,
-            snapshot_index,
+            purge_limit,
         );
         self.0.short_segments.store(space.is_log_short(), Ordering::Relaxed);
         space
@@ -137,10 +137,9 @@ impl DiskGuard {
         }
         let mut purged_at = self.0.purged_at.lock();
         // The locks do not protect what a restart needs once the WAL is closed.
-        let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
-        let purged = wal::purge_while(&OsDisk, wal_dir, *max_wals, |indexes, _| {
-            indexes.end < snapshot_index
-        });
+        let purge_limit = self.0.purge_limit.load(Ordering::Relaxed);
+        let purged =
+            wal::purge_while(&OsDisk, wal_dir, *max_wals, |indexes, _| indexes.end < purge_limit);
         let now = self.0.clock.monotonic();
         if purged.is_ok_and(|names| !names.is_empty()) {
             *purged_at = Some(now);
@@ -166,10 +165,9 @@ impl Layer for DiskGuard {
             return may_succeed;
         }
         let now = self.0.clock.monotonic();
-        let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
+        let purge_limit = self.0.purge_limit.load(Ordering::Relaxed);
         let waited = RETRY_INTERVAL * failures;
-        let action =
-            self.0.space_reserve.lock().handle_full(now, path, call, waited, snapshot_index);
+        let action = self.0.space_reserve.lock().handle_full(now, path, call, waited, purge_limit);
         let dir = path.parent().unwrap_or(path).display();
         let prefix = if self.0.has_auto_free.load(Ordering::Relaxed) { "auto-free: " } else { "" };
         match action {

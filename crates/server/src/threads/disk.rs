@@ -95,7 +95,7 @@ struct DiskThread<D: Disk, C> {
 impl<D: Disk, C: Clock> DiskThread<D, C> {
     fn run(mut self) -> Result<(), DiskError> {
         let mut batch = Vec::new();
-        self.reporter.guard.set_snapshot_index(self.writer.snapshot_index());
+        self.reporter.guard.set_purge_limit(self.writer.purge_limit());
         // The ballast needs the space of a segment that the last process has prepared.
         if self.reporter.guard.is_enabled() {
             self.write(&mut batch)?;
@@ -210,7 +210,7 @@ impl<C: Clock> Reporter<C> {
             DiskProgress::RetentionChanged => {
                 self.purge_at = self.purge_at.min(self.clock.monotonic() + SHORT_PURGE_INTERVAL);
             }
-            DiskProgress::BatchWritten(index) => self.guard.set_snapshot_index(index),
+            DiskProgress::BatchWritten(index) => self.guard.set_purge_limit(index),
             DiskProgress::RemovalFailed(err) => warn!(error = %err, "failed to purge files"),
         }
     }

@@ -33,9 +33,9 @@ pub(super) struct DiskGuard(Arc<Mutex<Option<DiskGuardState>>>);
 struct DiskGuardState {
     disk: MemDisk,
     reserve: Ballast<MemDisk>,
-    /// The time and the WAL's snapshot index when the running stage started.
+    /// The time and the WAL's purge limit when the running stage started.
     now: Duration,
-    snapshot_index: u64,
+    purge_limit: u64,
     is_log_short: bool,
     /// The file for which the running stage has overcommitted the disk, and its real capacity.
     overcommit: Option<(PathBuf, Option<u64>)>,
@@ -79,7 +79,7 @@ impl Layer for DiskGuard {
             return false;
         }
         let action =
-            state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.snapshot_index);
+            state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.purge_limit);
         if action == DiskFullAction::Wait {
             if state.overcommit.is_none() {
                 state.overcommit = Some((path.to_owned(), state.disk.capacity()));
@@ -114,7 +114,7 @@ impl Process {
                 disk: self.disk.clone(),
                 reserve: Ballast::new(files, self.settings.segment_bytes, timeout),
                 now: Duration::ZERO,
-                snapshot_index: 0,
+                purge_limit: 0,
                 is_log_short: false,
                 overcommit: None,
             });
@@ -164,7 +164,7 @@ impl Process {
         }
         if let Some(state) = self.disk_guard.lock().as_mut() {
             state.now = now;
-            state.snapshot_index = self.log.snapshot_index();
+            state.purge_limit = self.log.purge_limit();
         }
         let earlier_events = self.events.len();
         let earlier_inputs = self.inputs.len();
@@ -192,9 +192,9 @@ impl Process {
                 continue;
             }
             let waited = now - write.since;
-            let snapshot_index = self.log.snapshot_index();
+            let purge_limit = self.log.purge_limit();
             let action = self.disk_guard.lock().as_mut().map_or(DiskFullAction::Fail, |state| {
-                state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, snapshot_index)
+                state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, purge_limit)
             });
             if action == DiskFullAction::Fail {
                 return Err(disk_error(format!("no room for {}", write.path.display())));
@@ -213,8 +213,8 @@ impl Process {
         if self.reports_disk_full {
             self.disk.show_capacity(Some(0));
         }
-        let snapshot_index = self.log.snapshot_index();
-        let space = state.reserve.measure(now, self.applier.wanted_disk_bytes(), snapshot_index);
+        let purge_limit = self.log.purge_limit();
+        let space = state.reserve.measure(now, self.applier.wanted_disk_bytes(), purge_limit);
         if self.reports_disk_full {
             self.disk.show_capacity(None);
         }

@@ -131,6 +131,29 @@ fn a_record_is_found_before_a_segment_that_is_named_below_it() {
     assert_eq!(restart(&disk), "from 50: 3 1 51; 3/51:0 3/52:0");
 }
 
+#[test]
+fn a_purge_after_closing_keeps_a_record_before_a_segment_that_is_named_below_it() {
+    for newer_snapshot in [None, Some(52)] {
+        let disk = rolled_after_restart();
+        let low_name = dir().join(format!("{:016x}-{:016x}.wal", 1, 4));
+        disk.rename(&segments(&disk)[1], &low_name).expect("renamed");
+        let reading = Reading::at(&disk, dir(), &snapshot(2, 50)).expect("read");
+        let (mut wal, _) =
+            Wal::open_after(disk.clone(), dir(), reading, options(4096)).expect("opened");
+        commit(&mut wal, 3, 52);
+        if let Some(index) = newer_snapshot {
+            record(&mut wal, 3, index);
+        }
+        let limit = wal.purge_limit();
+        wal.close().expect("closed");
+        let is_purged = wal::purge_oldest(&disk, dir(), limit).expect("no fault");
+        assert_eq!(is_purged, newer_snapshot.is_some());
+        let contents = restart(&disk);
+        let start = newer_snapshot.unwrap_or(50);
+        assert!(contents.starts_with(&format!("from {start}: 3 1 52")), "{contents}");
+    }
+}
+
 /// etcd starts from an interrupted snapshot once it is committed, and purges what lies before it.
 #[test]
 fn an_interrupted_snapshot_is_used_if_the_entries_of_the_older_one_are_purged() {
