@@ -18,8 +18,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between two checks.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) const WAIT: Wait = Wait::new(TIMEOUT).every(POLL_INTERVAL);
-/// The timeout for one request to a member.
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for one request to a member, with its connection and login.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Connects to a member, with retries.
 pub(super) async fn connect(address: &Address) -> Result<Channel, String> {

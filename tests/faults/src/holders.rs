@@ -112,7 +112,7 @@ impl LeaseHolders {
         let ours: Vec<Arc<Client>> =
             cluster.our_members().iter().map(|member| Arc::clone(&members[*member])).collect();
         let mut contenders = |(contests, count): ([Contest; 2], usize)| -> Vec<Contender> {
-            let contender = |contest| Contender { members: ours.clone(), contest, rng: rng.fork() };
+            let contender = |contest| Contender::new(ours.clone(), contest, rng.fork());
             contests.repeat(count).into_iter().map(contender).collect()
         };
         for contender in contenders(RETRIED) {
@@ -341,9 +341,10 @@ impl Client {
     ) -> Result<A, Failure> {
         let response = timeout(CALL_TIMEOUT, rpc.send(channel)).await.map_err(Failure::broken)?;
         if let Err(failure) = &response {
-            if known_error(failure) != Some(Error::Timeout) {
-                // The connection may be broken, or its token invalid. Calls that are in flight keep
-                // it open.
+            if !matches!(failure, Failure::Status(..))
+                || known_error(failure) == Some(Error::InvalidAuthToken)
+            {
+                // Calls that are in flight keep the connection open.
                 self.channel.lock().await.take_if(|current| Arc::ptr_eq(current, channel));
             }
             sleep(RETRY_BACKOFF).await;

@@ -1,7 +1,6 @@
 //! Users who lose their access in various ways, and then try every kind of call at every member.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::range::prefix_end;
 use api::{Error, authpb, etcdserverpb as pb};
@@ -12,14 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::calls::{self, known_error};
-use super::cluster::{FaultyCluster, TIMEOUT, WAIT, connect};
+use super::cluster::{CALL_TIMEOUT, FaultyCluster, TIMEOUT, WAIT, connect};
 use super::history::permissions::{Action, UserEvent, UserRecord, WatchEnd, put_key, secret_key};
 use super::load::Recorder;
 use super::watchers;
 
 const PASSWORD: &str = "first";
-/// How long a user waits for a response. Most faults end sooner.
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The IDs of the users' leases follow this one, far above those of the lease holders.
 const FIRST_LEASE: i64 = 1 << 32;
 /// The TTL of those leases in seconds, which outlasts a scenario.
@@ -127,15 +124,21 @@ impl Revocations {
             channels.push(channel);
         }
         let user = Arc::new(User { name, loss, lease, channels });
-        // A call that fails anyway would prove nothing later.
-        self.start_calls(&user, 1);
-        for record in std::mem::take(&mut self.calls).join_all().await {
-            if matches!(record.event, UserEvent::Call { accepted: None, .. }) {
-                return Err(format!("not accepted: {record}"));
-            }
-        }
+        WAIT.until_async("accepted calls", async || self.check_access(&user).await).await?;
         self.users.push((user, watchers));
         Ok(())
+    }
+
+    /// Checks that each call is accepted at first. One that fails anyway would prove nothing later.
+    async fn check_access(&mut self, user: &Arc<User>) -> Result<(), String> {
+        self.start_calls(user, 1);
+        let records = std::mem::take(&mut self.calls).join_all().await;
+        let has_failed =
+            |record: &&UserRecord| matches!(record.event, UserEvent::Call { accepted: None, .. });
+        records
+            .iter()
+            .find(has_failed)
+            .map_or(Ok(()), |record| Err(format!("not accepted: {record}")))
     }
 
     async fn create(&self, name: &str, loss: Loss, lease: i64) -> Result<(), String> {

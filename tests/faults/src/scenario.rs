@@ -11,7 +11,7 @@ use sim::rng::Rng;
 use tokio::time::{Instant, sleep};
 
 use super::calls;
-use super::cluster::{FaultyCluster, POLL_INTERVAL, TIMEOUT, WAIT};
+use super::cluster::{CALL_TIMEOUT, FaultyCluster, POLL_INTERVAL, TIMEOUT, WAIT};
 use super::disk::SmallDisk;
 use super::history::permissions::UserRecord;
 use super::history::{Call, CallHistory, Change, Keys, Operation, WatchHistory, WatchMessage};
@@ -124,22 +124,17 @@ impl Scenario {
         let record = &self.load.record;
         let target: Vec<u64> =
             members.iter().map(|member| record.written(*member) + WRITES_TO_SERVE).collect();
-        let find_lagging = || {
-            let mut all = members.iter().zip(&target);
-            all.find(|(member, target)| record.written(**member) < **target)
-        };
-        WAIT.until_async("writes", async || match find_lagging() {
-            Some((member, _)) => Err(format!("m{member} acknowledges no writes")),
-            None => Ok(()),
-        })
-        .await
+        for (member, target) in members.iter().zip(target) {
+            wait_for_count(&format!("writes at m{member}"), target, || record.written(*member))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Waits until there are this many more revisions.
     pub(super) async fn wait_for_revisions(&self, revisions: i64) -> Result<(), String> {
         let target = self.load.record.revision() + revisions;
-        let is_reached = async || self.load.record.revision() >= target;
-        WAIT.until_async(&format!("revision {target}"), is_reached).await
+        wait_for_count(&format!("revision {target}"), target, || self.load.record.revision()).await
     }
 
     /// Ends the scenario after all faults: all members must serve and agree, all leases must end,
@@ -193,6 +188,22 @@ impl Scenario {
         let revisions = history.changes.iter().map(|change| change.revision);
         let count = revisions.collect::<std::collections::BTreeSet<i64>>().len();
         Ok(Report { check_result, revisions: count })
+    }
+}
+
+/// Waits until a counter has reached `target`. Each step has its own timeout, so a slow machine
+/// does not count as a cluster that has stopped.
+async fn wait_for_count<T: Ord>(
+    what: &str,
+    target: T,
+    count: impl Fn() -> T,
+) -> Result<(), String> {
+    loop {
+        let before = count();
+        if before >= target {
+            return Ok(());
+        }
+        WAIT.until_async(what, async || count() > before).await?;
     }
 }
 
@@ -264,7 +275,7 @@ async fn read_all(
             calls::Outcome::Unknown(reason) | calls::Outcome::Invalid(reason) => Err(reason),
         }
     };
-    let response = tokio::time::timeout(Duration::from_secs(5), rpc).await;
+    let response = tokio::time::timeout(CALL_TIMEOUT, rpc).await;
     response.map_err(|_| "no answer in time".to_owned())?
 }
 

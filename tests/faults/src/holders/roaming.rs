@@ -14,7 +14,7 @@ use crate::history::leases::LOCK_KEYS;
 
 /// The time between two keep-alives of a lease.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(750);
-/// How long a contender waits for its lease before it tries another member.
+/// How long a contender first waits for its lease before it tries another member.
 const SESSION_TIMEOUT: Duration = Duration::from_millis(600);
 /// The longest time for which a contender waits in one call, in milliseconds.
 const PATIENCE_MAX_MS: u64 = 1000;
@@ -24,12 +24,17 @@ const ATTEMPTS_MAX: usize = 8;
 const LATE_KEY_WAIT: Duration = Duration::from_secs(4);
 
 pub(super) struct Contender {
-    pub(super) members: Vec<Arc<Client>>,
-    pub(super) contest: Contest,
-    pub(super) rng: Rng,
+    members: Vec<Arc<Client>>,
+    contest: Contest,
+    rng: Rng,
+    session_timeout: Duration,
 }
 
 impl Contender {
+    pub(super) fn new(members: Vec<Arc<Client>>, contest: Contest, rng: Rng) -> Self {
+        Self { members, contest, rng, session_timeout: SESSION_TIMEOUT }
+    }
+
     /// Wins repeatedly. It abandons calls or lets them time out, and retries with the same lease.
     pub(super) async fn retry(mut self) {
         loop {
@@ -83,8 +88,11 @@ impl Contender {
     /// Gets a lease from a member that responds quickly.
     async fn session(&mut self) -> Option<(Arc<Client>, i64)> {
         let home = self.any_member();
-        let lease = timeout(SESSION_TIMEOUT, home.grant_with_key(TTL)).await.ok()??;
-        Some((home, lease))
+        let lease = timeout(self.session_timeout, home.grant_with_key(TTL)).await;
+        // Abandoned grants would overload a cluster whose members are all slow.
+        self.session_timeout =
+            if lease.is_ok() { SESSION_TIMEOUT } else { 2 * self.session_timeout };
+        Some((home, lease.ok()??))
     }
 
     fn any_member(&mut self) -> Arc<Client> {
