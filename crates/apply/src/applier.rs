@@ -25,7 +25,6 @@ use crate::deferred_ranges::DeferredRanges;
 use crate::deletion::PendingDeletion;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
-use crate::quota::has_room;
 use crate::{AutoCompaction, DefragRatio, Stats};
 
 pub use learner::LearnerSpace;
@@ -198,8 +197,6 @@ struct PendingInstall {
 
 /// The backoff before a compaction retries a corrupted page.
 const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
-/// The commit of a small batch grows the database file by less than this.
-const SMALL_GROWTH_MAX: u64 = 1 << 20;
 
 impl Applier {
     /// A handle for reading keys from any thread.
@@ -521,9 +518,6 @@ impl Applier {
             // The open batch has only part of the deletion's revision.
             return;
         }
-        if self.backend.may_wait() && self.needs_timely_commit() {
-            self.backend.hurry();
-        }
         if self.backend.wants_commit(now) || self.commit_waiters.is_waiting() {
             if let Some(batch) = self.backend.freeze() {
                 self.commit_waiters.handle_frozen(self.applied.index);
@@ -534,18 +528,6 @@ impl Applier {
             }
         }
         self.commit_waiters.start_defragment(out);
-    }
-
-    /// Whether even a small batch must be committed within the batch interval. Without a leader, an
-    /// operator may be about to copy the database file. A learner cannot use `--force-new-cluster`,
-    /// so a failover or a restore starts from its database. Under an alarm, etcd 3.5 can apply an
-    /// entry differently after a restart. Finally, the quota counts only data committed to the
-    /// backend.
-    fn needs_timely_commit(&self) -> bool {
-        !self.has_leader
-            || self.conf_state.learners.contains(&self.options.member_id)
-            || !self.alarms.is_empty()
-            || !has_room(self.options.settings.quota, self.backend.size(), SMALL_GROWTH_MAX)
     }
 
     fn complete_durable_waiters(&mut self, out: &mut Output) {

@@ -9,7 +9,6 @@ use parking_lot::RwLockWriteGuard;
 use platform::{Disk, Open};
 
 use crate::reader::Layers;
-use crate::token_bucket::{SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, TokenBucket};
 use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 
 /// A commit rewrites every page from which it deletes a record. A compaction therefore ends its
@@ -25,9 +24,6 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 pub struct Options {
     /// How long records may wait in memory before they are committed.
     pub batch_interval: Duration,
-    /// Whether a small batch may wait for longer than that; see [`Backend::may_wait`].
-    /// DIFF(etcd): etcd commits every batch after its interval.
-    pub small_batches_wait: bool,
     /// How many puts and deletes make a batch full.
     pub batch_limit: usize,
     /// Whether the file is never fsynced (etcd's `--unsafe-no-fsync`).
@@ -42,7 +38,6 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             batch_interval: Duration::from_millis(100),
-            small_batches_wait: false,
             batch_limit: 10_000,
             no_sync: false,
             map_bytes: 10 << 30,
@@ -104,12 +99,6 @@ pub struct Backend {
     rewritten_bytes: usize,
     /// When [`Backend::wants_commit`] first found writes in the open batch.
     pending_since: Option<Duration>,
-    /// How long after that the open batch is due while [`Backend::may_wait`].
-    small_batch_delay: Duration,
-    commit_tokens: TokenBucket,
-    /// Whether the open batch has records other than keys and leases, or [`Backend::hurry`] was
-    /// called for it.
-    is_expedited: bool,
     /// The number of the frozen batch, until it is committed.
     in_flight_batch: Option<u64>,
     last_batch_id: u64,
@@ -131,7 +120,6 @@ pub struct Writer<'a> {
     pending_bytes: &'a mut usize,
     removes_revisions: &'a mut bool,
     removes_member: &'a mut bool,
-    is_expedited: &'a mut bool,
 }
 
 impl Backend {
@@ -183,9 +171,6 @@ impl Backend {
             removes_member: false,
             rewritten_bytes: 0,
             pending_since: None,
-            small_batch_delay: Duration::ZERO,
-            commit_tokens: TokenBucket::default(),
-            is_expedited: false,
             in_flight_batch: None,
             last_batch_id: 0,
             consistent_index,
@@ -222,7 +207,6 @@ impl Backend {
             pending_bytes: &mut self.pending_bytes,
             removes_revisions: &mut self.removes_revisions,
             removes_member: &mut self.removes_member,
-            is_expedited: &mut self.is_expedited,
         }
     }
 
@@ -307,28 +291,8 @@ impl Backend {
         self.rewritten_bytes += bytes;
     }
 
-    /// Whether the open batch may wait beyond the batch interval, for up to
-    /// [`SMALL_BATCH_WAIT`](crate::SMALL_BATCH_WAIT). It must be small, and have only keys and
-    /// leases. So tools find members, users, alarms and compactions in the file as soon as with
-    /// etcd, and a restart applies the waiting entries under the same users and alarms as before.
-    #[must_use]
-    pub fn may_wait(&self) -> bool {
-        let entries =
-            self.consistent_index.index.saturating_sub(self.frozen_consistent_index.index);
-        self.options.small_batches_wait
-            && !self.is_expedited
-            && self.pending <= SMALL_BATCH_RECORDS
-            && self.pending_bytes <= SMALL_BATCH_BYTES
-            && entries <= SMALL_BATCH_RECORDS as u64
-    }
-
-    /// Expedites the open batch: makes it due after the batch interval, however small it is.
-    pub fn hurry(&mut self) {
-        self.is_expedited = true;
-    }
-
-    /// Whether it is time to [`Backend::freeze`]: the open batch is full, or it has waited long
-    /// enough since the first call that found writes in it, and no frozen batch is waiting
+    /// Whether it is time to [`Backend::freeze`]: the open batch is full, or the batch interval
+    /// has passed since the first call that found writes in it, and no frozen batch is waiting
     /// for its commit.
     ///
     /// A batch that removes revisions is due at once, so that each step of a compaction is
@@ -338,21 +302,12 @@ impl Backend {
         if self.pending == 0 || self.in_flight_batch.is_some() {
             return false;
         }
-        if self.pending_since.is_none() {
-            self.small_batch_delay = self.commit_tokens.take(now);
-        }
         let since = *self.pending_since.get_or_insert(now);
         self.removes_revisions
             || self.removes_member
             || self.pending >= self.options.batch_limit
             || self.pending_bytes >= BATCH_BYTES_MAX
-            || now.saturating_sub(since) >= self.commit_delay()
-    }
-
-    /// How long the open batch stays open unless it gets full.
-    fn commit_delay(&self) -> Duration {
-        let interval = self.options.batch_interval;
-        if self.may_wait() { interval.max(self.small_batch_delay) } else { interval }
+            || now.saturating_sub(since) >= self.options.batch_interval
     }
 
     /// When [`Backend::wants_commit`] must be called at the latest, unless a record is written or a
@@ -362,7 +317,7 @@ impl Backend {
         if self.pending == 0 || self.in_flight_batch.is_some() {
             return None;
         }
-        let deadline = |since: Duration| since.saturating_add(self.commit_delay());
+        let deadline = |since: Duration| since.saturating_add(self.options.batch_interval);
         Some(self.pending_since.map_or(Duration::ZERO, deadline))
     }
 
@@ -392,7 +347,6 @@ impl Backend {
         drop(layers);
         self.pending = 0;
         self.pending_since = None;
-        self.is_expedited = false;
         self.frozen_removes_revisions = std::mem::take(&mut self.removes_revisions);
         self.removes_member = false;
         self.rewritten_bytes = 0;
@@ -465,7 +419,7 @@ impl Backend {
 impl Writer<'_> {
     /// Sets a record.
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
-        self.record_write(bucket);
+        *self.pending += 1;
         *self.pending_bytes += value.len();
         self.layers.open.bucket_mut(bucket).set(key, Some(value));
     }
@@ -473,7 +427,7 @@ impl Writer<'_> {
     /// Sets one of many records with ascending keys. This stays fast even if the batch has a few
     /// records with higher keys.
     pub fn put_ascending(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
-        self.record_write(bucket);
+        *self.pending += 1;
         *self.pending_bytes += value.len();
         self.layers.open.bucket_mut(bucket).set_ascending(key, value);
     }
@@ -486,14 +440,9 @@ impl Writer<'_> {
 
     /// Removes a record. A record that does not exist is not an error.
     pub fn delete(&mut self, bucket: Bucket, key: &[u8]) {
-        self.record_write(bucket);
+        *self.pending += 1;
         *self.removes_revisions |= bucket == Bucket::Key;
         *self.removes_member |= bucket == Bucket::Members;
         self.layers.open.bucket_mut(bucket).set(key, None);
-    }
-
-    fn record_write(&mut self, bucket: Bucket) {
-        *self.pending += 1;
-        *self.is_expedited |= !matches!(bucket, Bucket::Key | Bucket::Lease);
     }
 }

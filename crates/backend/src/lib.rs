@@ -29,7 +29,6 @@ mod overlay;
 mod reader;
 mod repair;
 mod scrubber;
-mod token_bucket;
 
 pub use backend::{
     AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
@@ -44,7 +43,6 @@ pub use last_request::LastRequest;
 pub use reader::{Reader, Record};
 pub use repair::PageRepairer;
 pub use scrubber::Scrubber;
-pub use token_bucket::{PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_RECORDS, SMALL_BATCH_WAIT};
 
 /// Why an operation failed. All of these errors mean that the file or the disk is broken. The
 /// caller stops the process, except after a failed defragmentation (see [`Committer::defrag`]).

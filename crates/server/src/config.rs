@@ -137,8 +137,7 @@ pub struct Config {
     /// Defragment the backend whenever this fraction of it is free; the default is never.
     pub auto_defrag_ratio: DefragRatio,
     /// The longest time that a write waits in memory before it is committed to the backend's file.
-    /// Zero is the default, and means 100 ms, or up to five seconds while the member gets only a
-    /// trickle of small writes.
+    /// Zero means the default of 100 ms.
     pub backend_batch_interval: Duration,
     /// The maximum number of operations that are buffered before a backend commit.
     pub backend_batch_limit: usize,
@@ -208,9 +207,8 @@ impl Config {
     // Higher reactor numbers are reserved for the server's own requests.
     pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_REACTOR as usize;
 
-    /// Replaces 0 by the default where 0 means the default. [`Config::backend_batch_interval`]
-    /// stays 0, since no other value means the same. Lowers [`Config::max_request_bytes`] to its
-    /// limit.
+    /// Replaces 0 by the default where 0 means the default. Lowers [`Config::max_request_bytes`] to
+    /// its limit.
     #[must_use]
     pub fn with_defaults(mut self) -> Self {
         /// The default of gRPC for Go.
@@ -223,6 +221,7 @@ impl Config {
         let backend_defaults = backend::Options::default();
         fill(&mut self.snapshot_count, table::SNAPSHOT_COUNT.default_value());
         fill(&mut self.snapshot_catchup_entries, table::SNAPSHOT_CATCHUP_ENTRIES.default_value());
+        fill(&mut self.backend_batch_interval, backend_defaults.batch_interval);
         fill(&mut self.backend_batch_limit, backend_defaults.batch_limit);
         fill(&mut self.max_concurrent_streams, table::MAX_CONCURRENT_STREAMS.default_value());
         fill(&mut self.keepalive_min_time, KEEPALIVE_MIN_TIME);

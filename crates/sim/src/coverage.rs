@@ -23,7 +23,7 @@ pub fn seeds_needed(options: &Options) -> Option<u64> {
 }
 
 /// Events other than faults that are counted, and must happen.
-const NON_FAULT_EVENTS: [&str; 36] = [
+const NON_FAULT_EVENTS: [&str; 35] = [
     crate::comparisons::COMPARED_EVENT,
     "starved process",
     "slow leader",
@@ -37,7 +37,6 @@ const NON_FAULT_EVENTS: [&str; 36] = [
     "served by the last voter",
     "forwarded keep-alive",
     "leader considered down",
-    "deferred small commit",
     "deferred scan",
     "start from the index cache",
     "deletion in steps",

@@ -123,8 +123,6 @@ pub struct Observer {
     pub priority_transfers: u64,
     /// How many proposals were reported as lost.
     pub lost: u64,
-    /// How many ticks have left a small batch waiting for longer than the batch interval.
-    pub deferred_commits: u64,
     /// How many replies were finished after apply had gone on.
     pub deferred_scans: u64,
     /// How many processes have started from the index cache.

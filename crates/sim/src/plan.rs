@@ -354,7 +354,6 @@ impl Plan {
                 segment_bytes: (*rng.pick(&[2 << 10, 16 << 10, 256 << 10])).max(16 * value_bytes),
                 alloc_bytes: 64 << 10,
                 batch_interval: Duration::from_millis(*rng.pick(&[5, 100, 100, 1000])),
-                small_batches_wait: false,
                 batch_limit: *rng.pick(&[1, 20, 10_000]),
                 compaction_batch_limit: *rng.pick(&[1, 10, 1000]),
                 keep_files: rng.between(1, 5) as usize,
@@ -371,7 +370,6 @@ impl Plan {
     /// the seeds in `known-bugs.txt` do not change.
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
-        self.settings.small_batches_wait = seed > 100 && seed % 4 == 1;
         if seed > 100 && seed % 10 == 7 {
             self.black_hole_mtu = Some(*Rng::new(seed).pick(&[200, 600, 1400]));
         }

@@ -213,7 +213,6 @@ pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
         ("slow leader", world.observer.slow_leader_transfers),
         ("priority leadership transfer", world.observer.priority_transfers),
         ("lost proposal", world.observer.lost),
-        ("deferred small commit", world.observer.deferred_commits),
         ("deferred scan", world.observer.deferred_scans),
         ("start from the index cache", world.observer.index_cache_starts),
         ("deletion in steps", deletions.len() as u64),

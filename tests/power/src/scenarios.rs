@@ -101,7 +101,7 @@ fn segments(recorder: &mut Recorder<'_>) -> Result {
         Ok(recorder.segments()?.last() != Some(&first))
     })?;
     recorder.repeat_until("purge", |recorder| {
-        // With such a trickle of writes, the database lags furthest behind the WAL.
+        // The purge runs on a timer, and the pause keeps the recording short until then.
         thread::sleep(Duration::from_millis(300));
         let is_purged = !recorder.segments()?.contains(&first);
         recorder.write(1, SMALL)?;

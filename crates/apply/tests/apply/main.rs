@@ -14,6 +14,5 @@ mod permissions;
 mod publication;
 mod scans;
 mod scripts;
-mod small_batches;
 mod ticks;
 mod txn_text;

@@ -80,13 +80,8 @@ impl Member {
 
     /// A member with the state of [`empty`].
     pub(crate) fn with(options: Options) -> Self {
-        Self::with_backend(backend::Options::default(), options)
-    }
-
-    pub(crate) fn with_backend(backend_options: backend::Options, options: Options) -> Self {
         let disk = MemDisk::new();
-        let opened = Backend::open(disk.clone(), Path::new("db"), backend_options);
-        let (backend, committer) = opened.expect("a backend");
+        let (backend, committer) = open_backend(disk.clone());
         let (applier, _) = restore(backend, options, &[1]);
         Self { disk, applier, committer, index: 0, now: Duration::ZERO }
     }

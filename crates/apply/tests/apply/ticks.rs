@@ -11,9 +11,10 @@ use bytes::Bytes;
 use pb::alarm_request::AlarmAction;
 use platform::MemDisk;
 use prost::Message;
+use raft::ConfChangeType;
 use testkit::kv;
 
-use crate::member::{empty, encode, next_entry, no_space, open_backend, restore};
+use crate::member::{Member, empty, encode, next_entry, no_space, open_backend, restore};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -104,6 +105,31 @@ fn a_put_needs_one_tick_and_an_idle_member_needs_none() {
     assert_eq!(member.wait(HOUR), 1);
     assert_eq!(member.commits, [HOUR + backend::Options::default().batch_interval]);
     assert_eq!(member.applier.next_tick(), None);
+}
+
+/// People copy the database file without its WAL.
+#[test]
+fn each_write_of_a_steady_trickle_is_committed_after_100_ms() {
+    let mut member = Driver::new(None);
+    member.wait(HOUR);
+    for _ in 0..100 {
+        member.commits.clear();
+        let due = member.now + Duration::from_millis(100);
+        member.put();
+        member.wait(Duration::from_millis(250));
+        assert_eq!(member.commits, [due]);
+    }
+}
+
+#[test]
+fn the_removal_of_a_member_is_committed_at_once() {
+    let mut member = Member::with(Options::default());
+    let txid = |member: &Member| member.committer.view().txid();
+    let before = txid(&member);
+    member.change(ConfChangeType::AddLearnerNode, 4, "");
+    assert_eq!(txid(&member), before);
+    member.change(ConfChangeType::RemoveNode, 4, "");
+    assert_eq!(txid(&member), before + 1);
 }
 
 #[test]

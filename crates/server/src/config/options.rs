@@ -132,17 +132,11 @@ pub(crate) fn boot(config: &Config, options: &LaunchOptions) -> boot::Options {
     boot::Options { backend, log, replay, max_learners: config.max_learners }
 }
 
-/// The backend options. An explicit batch interval applies to every batch, as in etcd.
 fn backend(config: &Config) -> backend::Options {
-    let defaults = backend::Options::default();
-    let is_default_interval = config.backend_batch_interval.is_zero();
-    let batch_interval =
-        if is_default_interval { defaults.batch_interval } else { config.backend_batch_interval };
     backend::Options {
-        batch_interval,
-        small_batches_wait: is_default_interval,
+        batch_interval: config.backend_batch_interval,
         batch_limit: config.backend_batch_limit,
-        ..defaults
+        ..backend::Options::default()
     }
 }
 
@@ -288,17 +282,11 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_wait_unless_an_interval_is_given() {
-        let commits = |config: Config| {
-            let options = backend(&config.with_defaults());
-            (options.batch_interval.as_millis(), options.small_batches_wait)
-        };
-        assert_eq!(commits(Config::default()), (100, true));
-        for (interval_ms, expected) in
-            [(0, (100, true)), (100, (100, false)), (9000, (9000, false))]
-        {
-            let backend_batch_interval = Duration::from_millis(interval_ms);
-            assert_eq!(commits(Config { backend_batch_interval, ..Config::default() }), expected);
+    fn batches_wait_for_100_ms_unless_an_interval_is_given() {
+        for (given_ms, expected_ms) in [(0, 100), (9000, 9000)] {
+            let backend_batch_interval = Duration::from_millis(given_ms);
+            let config = Config { backend_batch_interval, ..Config::default() }.with_defaults();
+            assert_eq!(backend(&config).batch_interval.as_millis(), expected_ms);
         }
     }
 

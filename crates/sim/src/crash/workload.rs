@@ -161,7 +161,6 @@ pub fn settings(workload: &Workload, rng: &mut Rng) -> Settings {
         segment_bytes: workload.segment_bytes.unwrap_or(*rng.pick(&[1 << 10, 2 << 10, 8 << 10])),
         alloc_bytes: 64 << 10,
         batch_interval: Duration::from_millis(*rng.pick(&[5, 100])),
-        small_batches_wait: false,
         batch_limit: *rng.pick(&[1, 4, 10_000]),
         compaction_batch_limit: *rng.pick(&[1, 4, 1000]),
         keep_files: rng.between(1, 3) as usize,

@@ -54,11 +54,7 @@ impl Process {
     /// Checks that the open batch does not wait for too long.
     fn check_batch(&self, now: Duration, observer: &mut Observer) {
         let wait = self.applier.backend().next_commit().unwrap_or(now).saturating_sub(now);
-        if wait <= self.settings.batch_interval {
-            return;
-        }
-        observer.deferred_commits += 1;
-        if wait > backend::SMALL_BATCH_WAIT || !self.settings.small_batches_wait {
+        if wait > self.settings.batch_interval {
             let id = self.id;
             observer.violations.push(format!("{id:x} lets a batch wait for {wait:?} more"));
         }

@@ -69,8 +69,6 @@ pub struct Settings {
     pub alloc_bytes: u64,
     /// How long a batch of the backend stays open.
     pub batch_interval: Duration,
-    /// See [`backend::Options::small_batches_wait`].
-    pub small_batches_wait: bool,
     /// The number of writes that fills a batch.
     pub batch_limit: usize,
     /// The number of records in one compaction batch.
@@ -265,7 +263,6 @@ fn load(
     let options = boot::Options {
         backend: backend::Options {
             batch_interval: settings.batch_interval,
-            small_batches_wait: settings.small_batches_wait,
             batch_limit: settings.batch_limit,
             map_bytes: 64 << 20,
             alloc_bytes: settings.alloc_bytes,

@@ -4,7 +4,6 @@
 
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
 
 use sim::plan::{Latency, MS, Plan, SECOND};
 use sim::rng::Rng;
@@ -46,21 +45,6 @@ fn bursts_are_served_at_the_lowest_and_the_highest_latency() {
         assert!(report.violations.is_empty(), "{latency:?}: {:?}", report.violations);
         assert_eq!(report.counts.get("served with high latency"), Some(&1));
     }
-}
-
-#[test]
-fn members_with_deferred_small_commits_converge() {
-    let mut rng = Rng::new(1);
-    let mut plan = Plan { workload_phase_duration: 10 * SECOND, ..Plan::quiet(&mut rng) };
-    plan.settings.small_batches_wait = true;
-    plan.settings.batch_interval = Duration::from_millis(100);
-    plan.settings.batch_limit = 10_000;
-    plan.settings.snapshot_count = 10_000;
-    plan.settings.log_bytes = None;
-    plan.settings.quota = None;
-    let report = run::run_plan(1, plan, rng, &options());
-    assert!(report.violations.is_empty(), "{:?}", report.violations);
-    assert!(report.counts["deferred small commit"] > 0);
 }
 
 #[test]
