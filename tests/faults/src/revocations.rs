@@ -129,16 +129,19 @@ impl Revocations {
         Ok(())
     }
 
-    /// Checks that each call is accepted at first. One that fails anyway would prove nothing later.
+    /// Checks that a member accepts each kind of call at first. One that fails anyway would prove
+    /// nothing later.
     async fn check_access(&mut self, user: &Arc<User>) -> Result<(), String> {
         self.start_calls(user, 1);
-        let records = std::mem::take(&mut self.calls).join_all().await;
-        let has_failed =
-            |record: &&UserRecord| matches!(record.event, UserEvent::Call { accepted: None, .. });
-        records
-            .iter()
-            .find(has_failed)
-            .map_or(Ok(()), |record| Err(format!("not accepted: {record}")))
+        let mut missing = Action::ALL.to_vec();
+        missing.retain(|action| user.loss.forbids(*action));
+        let mut calls = std::mem::take(&mut self.calls);
+        while let Some(Ok(record)) = calls.join_next().await {
+            if let UserEvent::Call { action, accepted: Some(_), .. } = record.event {
+                missing.retain(|other| *other != action);
+            }
+        }
+        if missing.is_empty() { Ok(()) } else { Err(format!("{}: {missing:?}", user.name)) }
     }
 
     async fn create(&self, name: &str, loss: Loss, lease: i64) -> Result<(), String> {
