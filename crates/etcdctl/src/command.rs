@@ -17,6 +17,7 @@ pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod migrate;
 pub(crate) mod mirror;
+pub(crate) mod offline;
 pub(crate) mod permission;
 pub(crate) mod scale;
 pub(crate) mod self_heal;

@@ -1,5 +1,5 @@
 //! Runs the `etcd` binary, and distinguishes quorate's from upstream's. `doctor config` and the
-//! commands of `migrate` need quorate's.
+//! commands of `migrate` need quorate's. `etcdutl` is found in the same way.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -39,21 +39,26 @@ pub(crate) fn command(binary: &Path) -> Command {
     command
 }
 
-/// Whether the binary is quorate's server. Every etcd exits after `--version`, and only ours prints
-/// a line about quorate.
+/// Whether the binary is quorate's. Each of etcd's exits after `--version`, and only ours print a
+/// line about quorate.
 pub(crate) fn is_quorate(binary: &Path) -> io::Result<bool> {
     let output = command(binary).arg("--version").output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    Ok(text.lines().any(|line| line.starts_with("quorate Version: ")))
+    Ok(text.lines().any(|line| line.to_ascii_lowercase().starts_with("quorate version: ")))
 }
 
-/// Finds quorate's server. Before a migration, the first `etcd` on PATH is usually upstream's. A
-/// binary that cannot be run is skipped too.
+/// Finds quorate's server.
 pub(crate) fn find() -> Option<PathBuf> {
+    find_program("etcd")
+}
+
+/// Finds one of quorate's binaries. Before a migration, the first one on PATH is usually
+/// upstream's. A binary that cannot be run is skipped too.
+pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let exe_dir = env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();
     let dirs = exe_dir.into_iter().chain(env::split_paths(&path)).filter(|dir| dir.is_absolute());
-    let mut binaries = dirs.map(|dir| dir.join(format!("etcd{}", env::consts::EXE_SUFFIX)));
+    let mut binaries = dirs.map(|dir| dir.join(format!("{name}{}", env::consts::EXE_SUFFIX)));
     binaries.find(|binary| is_quorate(binary).unwrap_or(false))
 }
 

@@ -4,8 +4,8 @@ use cobra::{Command, Flag, Kind, Program};
 
 use crate::command::{
     alarm, auth, check, cluster, completion, concurrency, doctor, downgrade, endpoint, kv, lease,
-    migrate, mirror, permission, scale, self_heal, settings, snapshot, standby, top, txn, ui,
-    usage, user, watch,
+    migrate, mirror, offline, permission, scale, self_heal, settings, snapshot, standby, top, txn,
+    ui, usage, user, watch,
 };
 use crate::session::Action;
 
@@ -32,6 +32,11 @@ pub(crate) const PROGRAM: Program<Action> = Program {
 
 const fn command(usage: &'static str, short: &'static str, run: Action) -> Command<Action> {
     Command::new(usage, short, run)
+}
+
+/// A command whose flags `etcdutl` parses. It is hidden, so that the help stays the same as etcd's.
+const fn of_etcdutl(usage: &'static str, short: &'static str, run: Action) -> Command<Action> {
+    Command { hidden: true, ..command(usage, short, run).arguments(cobra::Arguments::Raw).extra() }
 }
 
 const fn number(name: &'static str, usage: &'static str) -> Flag {
@@ -86,6 +91,7 @@ const COMMANDS: &[Command<Action>] = &[
         command("list", "Lists all alarms", alarm::list),
     ]).long("Alarm related commands").group(CLUSTER),
     command("defrag", "Defragments the storage of the etcd members with given endpoints", endpoint::defrag)
+        .flags(&[Flag::directory("data-dir", "Defragments this data directory, which must not be in use").hidden()])
         .persistent(ALL_MEMBERS).group(CLUSTER),
     Command::parent("endpoint <subcommand>", "Endpoint related commands. Use `etcdctl endpoint --help` to see subcommands", ENDPOINT)
         .long("Endpoint related commands").persistent(ALL_MEMBERS).group(CLUSTER),
@@ -101,8 +107,9 @@ const COMMANDS: &[Command<Action>] = &[
     Command::parent("snapshot <subcommand>", "Manages etcd node snapshots", &[
         command("save <filename>", "Stores an etcd node backend snapshot to a given file", snapshot::save)
             .example(SNAPSHOT_EXAMPLE),
-    ]).moved(&[("restore", "etcdutl snapshot restore"), ("status", "etcdutl snapshot status")])
-        .example(SNAPSHOT_EXAMPLE).group(CLUSTER),
+        of_etcdutl("restore <filename> [options]", "Runs `etcdutl snapshot restore`", offline::restore),
+        of_etcdutl("status <filename>", "Runs `etcdutl snapshot status`", offline::status),
+    ]).example(SNAPSHOT_EXAMPLE).group(CLUSTER),
     command("make-mirror [options] <destination>", "Makes a mirror at the destination etcd cluster", mirror::run)
         .flags(mirror::FLAGS).group(UTILITY),
     command("lock <lockname> [exec-command arg1 arg2 ...]", "Acquires a named lock", concurrency::lock)

@@ -176,6 +176,9 @@ pub(crate) fn hashkv(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
+    if let data_dir @ [_, ..] = session.input.bytes("data-dir") {
+        return super::offline::defrag(data_dir);
+    }
     session.configure(&[])?;
     let mut failed = false;
     for endpoint in endpoints(session)? {

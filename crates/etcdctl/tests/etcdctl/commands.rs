@@ -53,9 +53,6 @@ fn an_unknown_subcommand_gets_a_suggestion() {
         ),
         ("user g", 0, "`etcdctl user get` or `etcdctl user grant-role`?"),
         ("lease nonsense", 0, "`etcdctl lease --help` lists the commands"),
-        ("snapshot restore x.db", 0, "use `etcdutl snapshot restore`"),
-        ("snapshot restore x.db --data-dir d", 1, "use `etcdutl snapshot restore`"),
-        ("-w table snapshot status x.db", 0, "use `etcdutl snapshot status`"),
         ("settings relaod", 1, "did you mean `etcdctl settings reload`?"),
     ] {
         let run = etcdctl(&line.split(' ').collect::<Vec<_>>());
@@ -99,5 +96,30 @@ fn a_variable_sets_the_level_of_the_client_log() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(stderr.contains(r#""logger":"etcd-client""#), warns, "{level}: {stderr}");
         assert!(stderr.contains("Error: "), "{level}: {stderr}");
+    }
+}
+
+#[test]
+fn the_offline_commands_of_etcdctl_3_5_are_those_of_etcdutl() {
+    let etcdutl = testkit::program("etcdutl");
+    for line in [
+        "snapshot status /missing/x.db -w json",
+        "-w table snapshot status /missing/x.db",
+        "snapshot restore --name a",
+        "snapshot restore /missing/x.db --nonsense",
+        "snapshot restore --help",
+        "defrag --data-dir /missing",
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        let expected = output_of(Command::new(&etcdutl).args(&words));
+        let run =
+            etcdctl(&[&["--endpoints", "unix:///missing", "--cacert=a"], &words[..]].concat());
+        assert_eq!(
+            (run.code, run.stdout.as_bytes()),
+            (expected.code, &expected.stdout[..]),
+            "{line}"
+        );
+        let error = |text: &str| text.lines().find(|l| l.starts_with("Error")).map(str::to_owned);
+        assert_eq!(error(&run.stderr), error(&String::from_utf8_lossy(&expected.stderr)), "{line}");
     }
 }
