@@ -4,7 +4,7 @@
 . "$(dirname "$0")/../lib.sh"
 for count in 100000 2; do
     rm -rf default.etcd log1
-    start "$official/etcd-3.5.37" --enable-v2 --snapshot-count "$count"
+    ETCD_ENABLE_V2=true start "$official/etcd-3.5.37" --snapshot-count "$count"
     expect_no v2 our_ctl 1 migrate plan --wait=1m
     page 1 /v2/keys/a --fail -X PUT --data value=b
     for number in {1..9}; do ctl 1 put "k$number" v; done

@@ -29,7 +29,7 @@ use self::source::Source;
 use crate::commandline::{FlagError, UsageError};
 use crate::file::budget::Budget;
 use crate::options::{self, Action, Options, OptionsError};
-use crate::{Environment, commandline};
+use crate::{Environment, commandline, former};
 
 pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH... | --unit=NAME | --pod=PATH | --pid=ID | --remote] [flags]
     Print in JSON whether a server would start with these settings, without starting it. See also `etcdctl doctor config`.
@@ -150,13 +150,18 @@ fn check(arguments: &[String], environment: &Environment, godebug: &str) -> Vec<
     problems
 }
 
-/// Checks the command line of a running etcd member, whose variables and files are unknown. The
-/// flags of its own release are no problem, since its replacement does not get them.
+/// Checks the command line of a running etcd member, whose variables and files are unknown. Flags
+/// that no supported release has are skipped.
 fn check_remote(arguments: &[String]) -> Vec<Problem> {
     let parsed = commandline::parse(&split_invalid_flags(arguments).0);
-    let values = parsed.map(|parsed| commandline::values(&parsed)).unwrap_or_default();
+    let mut values = parsed.map(|parsed| commandline::values(&parsed)).unwrap_or_default();
+    let has_file = values.non_empty(&table::CONFIG_FILE).is_some();
+    let errors = former::resolve(&mut values, &mut Vec::new());
+    if !has_file && !errors.is_empty() {
+        return vec![Problem::error(errors.join("; "))];
+    }
     // A member that has these flags takes its related settings from flags too.
-    let is_complete = values.non_empty(&table::CONFIG_FILE).is_none()
+    let is_complete = !has_file
         && values.given(&table::LISTEN_CLIENT_URLS).is_some()
         && values.given(&table::LISTEN_PEER_URLS).is_some();
     if !is_complete {

@@ -108,6 +108,9 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
         Kind::Choice(choices) if choices.contains(&value) => Ok(()),
         Kind::Choice(choices) if flag.is(&table::V2_DEPRECATION) => {
             match value.split(',').find(|choice| !choices.contains(choice)) {
+                Some(phase @ "not-yet") => Err(format!(
+                    "invalid value {phase:?}; remove the setting, because the v2 store is gone"
+                )),
                 Some(unknown) => Err(format!("invalid value {unknown:?}")),
                 None => Ok(()),
             }

@@ -56,7 +56,9 @@ impl Diagnostic {
         let mut names = Vec::new();
         // Container images set `ETCD_VERSION` for their own use.
         let exempt = [&*table::CONFIG_FILE, &*table::VERSION, &*table::MAX_CLUSTER_VERSION];
-        for setting in settings::flags().filter(|flag| !exempt.iter().any(|other| flag.is(other))) {
+        for setting in
+            settings::accepted_flags().filter(|flag| !exempt.iter().any(|other| flag.is(other)))
+        {
             if flags.given(setting).is_some() {
                 names.push(format!("--{}", setting.name));
             }

@@ -19,6 +19,7 @@ use settings::{Declaration, FileSection, Given, Source, Values, table};
 use stdio::encoding::decode;
 
 use crate::diagnostic::Diagnostic;
+use crate::former;
 use budget::Budget;
 use unread::Unread;
 use value::to_text;
@@ -76,6 +77,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Contents, String> {
     match &root.value {
         Value::Section(entries) => {
             contents.read_root(entries);
+            contents.resolve_former();
             contents.reject_unread(entries, &text);
         }
         _ if root.is_null() => {}
@@ -87,7 +89,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Contents, String> {
             ));
         }
     }
-    let omitted = contents.unknown_key_count + contents.warning_count - contents.diagnostics.len();
+    let omitted = contents.unknown_key_count.saturating_sub(DIAGNOSTICS_MAX)
+        + contents.warning_count.saturating_sub(DIAGNOSTICS_MAX);
     if omitted > 0 {
         contents.diagnostics.push(Diagnostic::Warning(format!(
             "the configuration file has {omitted} more unknown keys or warnings; correct the first {DIAGNOSTICS_MAX} to see them"
@@ -167,6 +170,10 @@ impl Contents {
                 self.read_section(section, node);
                 continue;
             }
+            if let Some(former) = settings::former::find(&name) {
+                self.read_value(&former.declaration, key.clone(), node);
+                continue;
+            }
             match settings::find(&name) {
                 Some(setting) if setting.is_top_level_key() => {
                     self.read_value(setting, key.clone(), node);
@@ -177,6 +184,13 @@ impl Contents {
         }
         for (key, node) in go_field_entries {
             self.read_go_field(key, node);
+        }
+    }
+
+    /// Replaces the former names. All keys must have been read.
+    fn resolve_former(&mut self) {
+        for error in former::resolve(&mut self.values, &mut self.diagnostics) {
+            self.add_error(&error);
         }
     }
 

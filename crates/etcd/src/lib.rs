@@ -13,6 +13,7 @@ mod check_config;
 mod commandline;
 mod diagnostic;
 mod file;
+mod former;
 #[doc(hidden)]
 pub mod fuzz;
 mod help;

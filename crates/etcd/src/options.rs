@@ -20,7 +20,7 @@ use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, t
 
 use crate::commandline::{self, UsageError};
 use crate::diagnostic::Diagnostic;
-use crate::unapplied;
+use crate::{former, unapplied};
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -134,6 +134,7 @@ pub(crate) fn read(
         }
     } else {
         environment::merge(&mut values, environment, &mut options.diagnostics, &mut errors)?;
+        errors.extend(former::resolve(&mut values, &mut options.diagnostics));
         errors.extend(unapplied::misnamed_variables(environment, &values));
         if values.given(&table::LISTEN_CLIENT_URLS).is_some()
             && values.given(&table::ADVERTISE_CLIENT_URLS).is_none()

@@ -3,7 +3,7 @@
 //! A row of [`table`] gives a setting its name, type, default and help, says whether it can change
 //! at runtime, and where its value goes. The flags, the variables, the configuration file,
 //! `/debug/settings`, the help, the man page and `docs/reference/configuration.md` all come from
-//! these rows.
+//! these rows. [`former`] has the names that etcd 3.5 and 3.6 used.
 //!
 //! The `etcd` binary collects the user's input as [`Values`], which are converted to a
 //! `server::Config` and [`ExtraSettings`]. The client-facing server receives the whole of
@@ -18,6 +18,7 @@
 
 mod declaration;
 mod declare;
+pub mod former;
 pub mod table;
 pub mod types;
 mod values;
@@ -53,8 +54,13 @@ pub fn find(name: &str) -> Option<&'static Declaration> {
     all().find(|setting| setting.name == name)
 }
 
-/// Like [`find`], among the [`flags`].
+/// The [`flags`], followed by the [former ones](former::flags).
+pub fn accepted_flags() -> impl Iterator<Item = &'static Declaration> {
+    flags().chain(former::flags())
+}
+
+/// Like [`find`], among the [`accepted_flags`].
 #[must_use]
 pub fn find_flag(name: &str) -> Option<&'static Declaration> {
-    flags().find(|setting| setting.name == name)
+    accepted_flags().find(|setting| setting.name == name)
 }

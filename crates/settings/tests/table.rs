@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::{env, fs};
 
+use settings::former::{self, Successor};
 use settings::{Declaration, Kind, Sources};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
@@ -34,11 +35,19 @@ parentheses. Settings marked *changeable* can [be changed at runtime](settings.m
 need a restart. etcd refuses to start with a flag marked *not in etcd*.
 ";
 
+const FORMER_NAMES: &str = "
+## Names of etcd 3.5 and 3.6
+
+These names work as flags, variables and keys, although etcd 3.7 lacks them. If a former and a
+present name are both given, their values must agree.
+
+";
+
 #[test]
 fn no_two_settings_have_the_same_name_or_key() {
     let mut names = BTreeSet::new();
     let mut keys = BTreeSet::new();
-    for setting in settings::all() {
+    for setting in settings::all().chain(former::ALL.iter().map(|former| &former.declaration)) {
         assert!(names.insert(setting.name), "{}", setting.name);
         assert!(setting.file_key().is_none_or(|key| keys.insert(key)), "{}", setting.name);
     }
@@ -73,6 +82,8 @@ fn reference_page() -> String {
     }
     let ignored = settings::all().filter(|setting| setting.is_ignored());
     let ignored: Vec<String> = ignored.map(|setting| code(setting.name)).collect();
+    page += FORMER_NAMES;
+    page.extend(former::ALL.iter().map(former_entry));
     page += "\n## Flags of old releases\n\nAs in etcd, these are accepted and ignored: ";
     page + &ignored.join(", ") + ".\n"
 }
@@ -84,6 +95,23 @@ fn entry(setting: &Declaration) -> String {
     };
     let description = setting.description().replace('*', "\\*");
     format!("- {name} ({}): {description}\n", notes(setting))
+}
+
+fn former_entry(former: &former::Former) -> String {
+    let Declaration { name, default, sources, .. } = former.declaration;
+    let meaning = match former.successor {
+        Successor::Setting(setting) => code(setting.name),
+        Successor::Gate(gate) => format!("the feature gate {}", code(gate)),
+        Successor::Gone { cause, is_template_default } => {
+            let off = if default.is_empty() { "empty".to_owned() } else { code(default) };
+            let exception =
+                if is_template_default { " (a variable or key only causes a warning)" } else { "" };
+            format!("must be {off}{exception}, because {cause}")
+        }
+        Successor::Unused { .. } => "accepted, and without effect".to_owned(),
+    };
+    let note = if sources == Sources::FileOnly { " (no flag or variable)" } else { "" };
+    format!("- {}{note}: {meaning}\n", code(name))
 }
 
 fn type_name(kind: Kind) -> String {

@@ -89,10 +89,12 @@ fn the_settings_of_deployment_tools_are_accepted() {
         --listen-peer-urls=http://0.0.0.0:2380 --initial-advertise-peer-urls=http://10.0.0.1:2380";
     #[rustfmt::skip]
     let lines = [
-        ("kubeadm", format!("{MUTUAL_TLS} --listen-metrics-urls=http://127.0.0.1:2381 --snapshot-count=10000 --feature-gates=InitialCorruptCheck=true --watch-progress-notify-interval=5s")),
-        ("kubespray", format!("{variables} ETCD_PROXY=off ETCD_ENABLE_V2=true ETCD_METRICS=basic ETCD_AUTO_COMPACTION_RETENTION=8 ETCD_HEARTBEAT_INTERVAL=250 ETCD_ELECTION_TIMEOUT=5000 ETCD_CIPHER_SUITES={suites} ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=True")),
+        ("kubeadm up to 1.33", format!("{MUTUAL_TLS} --listen-metrics-urls=http://127.0.0.1:2381 --snapshot-count=10000 --experimental-initial-corrupt-check=true --experimental-watch-progress-notify-interval=5s")),
+        ("kubeadm from 1.34", format!("{MUTUAL_TLS} --listen-metrics-urls=http://127.0.0.1:2381 --snapshot-count=10000 --feature-gates=InitialCorruptCheck=true --watch-progress-notify-interval=5s")),
+        ("kubespray", format!("{variables} ETCD_PROXY=off ETCD_ENABLE_V2=true ETCD_METRICS=basic ETCD_AUTO_COMPACTION_RETENTION=8 ETCD_HEARTBEAT_INTERVAL=250 ETCD_ELECTION_TIMEOUT=5000 ETCD_CIPHER_SUITES={suites} ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=True ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5s ETCD_EXPERIMENTAL_ENABLE_DISTRIBUTED_TRACING=true ETCD_EXPERIMENTAL_DISTRIBUTED_TRACING_SAMPLING_RATE=100 ETCD_EXPERIMENTAL_DISTRIBUTED_TRACING_ADDRESS=localhost:4317 ETCD_EXPERIMENTAL_DISTRIBUTED_TRACING_SERVICE_NAME=etcd ETCD_EXPERIMENTAL_DISTRIBUTED_TRACING_INSTANCE_ID=a ETCD_FEATURE_GATES=InitialCorruptCheck=true ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL=5s")),
         ("kubespray without client authentication", variables.replace("ETCD_CLIENT_CERT_AUTH=true", "ETCD_CLIENT_CERT_AUTH=false")),
-        ("Talos", format!("{MUTUAL_TLS} --auto-tls=false --peer-auto-tls=false --listen-client-http-urls=https://[::]:2383 --tls-min-version=TLS1.3 --feature-gates=CompactHashCheck=true")),
+        ("Talos up to 1.13", format!("{MUTUAL_TLS} --auto-tls=false --peer-auto-tls=false --experimental-initial-corrupt-check=true --experimental-watch-progress-notify-interval=5s --experimental-compact-hash-check-enabled=true")),
+        ("Talos from 1.14", format!("{MUTUAL_TLS} --auto-tls=false --peer-auto-tls=false --listen-client-http-urls=https://[::]:2383 --tls-min-version=TLS1.3 --feature-gates=CompactHashCheck=true")),
         ("Patroni", format!("{} ETCD_ENABLE_V2=true ETCD_AUTO_COMPACTION_RETENTION=1", as_variables(plain))),
         ("Patroni with TLS", format!("{variables} ETCD_TLS_MIN_VERSION=TLS1.2 ETCD_CA_FILE=DIR/ca.crt ETCD_PEER_CERT_DIR=DIR/ ETCD_CACERT=DIR/ca.crt")),
         ("the chart", format!("{MUTUAL_TLS} --self-heal --join --join-incarnation=1 --peer-cert-allowed-cn=a --peer-skip-client-san-verification --auth-token=jwt,priv-key=DIR/server.key,sign-method=ES256,ttl=10m ETCD_PORT=tcp://10.0.0.2:2379")),
@@ -232,7 +234,9 @@ fn no_critical_key_is_ignored_in_a_wrong_place() {
 fn a_remote_member_is_judged_only_by_what_its_command_line_shows() {
     let check =
         |line: &str| check_remote(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
-    assert_eq!(check(&format!("--enable-v2 --proxy off {MUTUAL_TLS}")), []);
+    let former = "--enable-v2=false --proxy off --experimental-initial-corrupt-check --debug";
+    assert_eq!(check(&format!("{former} {MUTUAL_TLS}")), []);
+    assert!(errors(check("--enable-v2")).contains("the v2 API is gone"));
     let revisions = "--auto-compaction-mode=revision --auto-compaction-retention=5m";
     assert!(errors(check(&format!("{MUTUAL_TLS} {revisions}"))).contains("is a duration"));
     for line in ["", "--client-cert-auth", &format!("{MUTUAL_TLS} --config-file=/dev/zero")] {

@@ -2,6 +2,7 @@
 //!
 //! DIFF(etcd): etcd only says that it does not know the name.
 
+use settings::former::{self, Successor};
 use settings::{Declaration, FileSection, Sources, table};
 
 /// Where a user has written the name of a setting.
@@ -30,39 +31,13 @@ enum Replacement {
     None(&'static str),
 }
 
-const V2_API: Replacement =
-    Replacement::None("the v2 API is gone, so its clients must use the v3 API");
-const V2_PROXY: Replacement = Replacement::None(
-    "the v2 proxy is gone, and `etcd grpc-proxy` or `etcd gateway` take its place",
-);
-const V2_DISCOVERY: Replacement = Replacement::None(
-    "v2 discovery is gone; a member with data needs none, and a new cluster can use discovery-token and discovery-endpoints",
-);
-
-/// The flags of etcd 3.4 to 3.6 that are gone, except those that have only lost the prefix
-/// `experimental-`.
+/// The flags of etcd 3.4 that 3.5 has removed. Later ones are in [`former`].
 #[rustfmt::skip]
-const REMOVED_FLAGS: [(&str, Replacement); 20] = [
+const REMOVED_FLAGS: [(&str, Replacement); 4] = [
     ("debug", Replacement::LogLevel("debug")),
-    ("discovery", V2_DISCOVERY),
-    ("discovery-proxy", V2_DISCOVERY),
-    ("enable-v2", V2_API),
-    ("experimental-compact-hash-check-enabled", Replacement::Gate("CompactHashCheck")),
-    ("experimental-enable-lease-checkpoint", Replacement::Gate("LeaseCheckpoint")),
-    ("experimental-enable-lease-checkpoint-persist", Replacement::Gate("LeaseCheckpointPersist")),
-    ("experimental-enable-v2v3", V2_API),
-    ("experimental-initial-corrupt-check", Replacement::Gate("InitialCorruptCheck")),
-    ("experimental-stop-grpc-service-on-defrag", Replacement::Gate("StopGRPCServiceOnDefrag")),
-    ("experimental-txn-mode-write-with-shared-buffer", Replacement::Gate("TxnModeWriteWithSharedBuffer")),
     ("log-output", Replacement::Flag("log-outputs")),
     ("log-package-levels", Replacement::None("all parts have the same level, that of log-level")),
     ("next-cluster-version-compatible", Replacement::None("only etcd 3.4 needs it, for a downgrade from 3.5")),
-    ("proxy", V2_PROXY),
-    ("proxy-dial-timeout", V2_PROXY),
-    ("proxy-failure-wait", V2_PROXY),
-    ("proxy-read-timeout", V2_PROXY),
-    ("proxy-refresh-interval", V2_PROXY),
-    ("proxy-write-timeout", V2_PROXY),
 ];
 
 /// Says what to do about a name that is not accepted from this origin; `None` if it resembles no
@@ -75,6 +50,9 @@ pub(crate) fn advice(name: &str, origin: Origin) -> Option<String> {
     let name = name.to_ascii_lowercase().replace('_', "-");
     if let Some((_, replacement)) = REMOVED_FLAGS.iter().find(|(removed, _)| *removed == name) {
         return replacement.advice(origin);
+    }
+    if let Some(former) = former::find(&name) {
+        return Replacement::from(former.successor).advice(origin);
     }
     if let Some(stable_name) = name.strip_prefix("experimental-") {
         return Some(origin.rename_hint(closest_setting(stable_name)?));
@@ -139,6 +117,16 @@ fn wrong_origin_hint(setting: &Declaration) -> String {
     }
 }
 
+impl From<Successor> for Replacement {
+    fn from(successor: Successor) -> Self {
+        match successor {
+            Successor::Setting(setting) => Self::Flag(setting.name),
+            Successor::Gate(gate) => Self::Gate(gate),
+            Successor::Gone { cause, .. } | Successor::Unused { cause } => Self::None(cause),
+        }
+    }
+}
+
 impl Replacement {
     fn advice(self, origin: Origin) -> Option<String> {
         Some(match self {
@@ -189,20 +177,8 @@ impl Origin {
 mod tests {
     use super::*;
 
-    /// The flags that the last releases of etcd 3.4, 3.5 and 3.6 have with the prefix
-    /// `experimental-`, and 3.7 without it.
-    const STABILISED: &str = "backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes compact-hash-check-time \
-        compaction-batch-limit compaction-sleep-interval corrupt-check-time distributed-tracing-address \
-        distributed-tracing-instance-id distributed-tracing-sampling-rate distributed-tracing-service-name \
-        downgrade-check-time enable-distributed-tracing memory-mlock peer-skip-client-san-verification \
-        snapshot-catchup-entries warning-apply-duration warning-unary-request-duration watch-progress-notify-interval";
-
     #[test]
     fn every_flag_of_an_earlier_release_has_a_successor_that_works() {
-        for name in STABILISED.split_whitespace() {
-            let hint = advice(&format!("experimental-{name}"), Origin::Flag);
-            assert_eq!(hint, Some(format!("it is now called --{name}")));
-        }
         for (name, _) in REMOVED_FLAGS {
             assert!(settings::find(name).is_none(), "{name} exists");
             let hint = advice(name, Origin::Flag).expect(name);
@@ -222,6 +198,7 @@ mod tests {
             (Origin::Flag, "peer-server-name", Some("this is only a key of the configuration file: PeerTLSInfo.ServerName")),
             (Origin::Flag, "experimental-nope", None),
             (Origin::Flag, "nope", None),
+            (Origin::Flag, "experimental-backend-bbolt-freelist-type", Some("it is now called --backend-bbolt-freelist-type")),
             (Origin::Variable, "ETCD_DATADIR", Some("did you mean ETCD_DATA_DIR?")),
             (Origin::Variable, "ETCD_DEBUG", Some("it was replaced by ETCD_LOG_LEVEL=debug")),
             (Origin::Variable, "ETCD_EXPERIMENTAL_MEMORY_MLOCK", Some("it is now called ETCD_MEMORY_MLOCK")),

@@ -159,7 +159,10 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
 /// Validates the raw values first, and then the resulting configuration.
 fn validate(values: &Values, config: &Config) -> Result<(), String> {
     security::check(values)?;
-    if values.text(&table::DISCOVERY_FALLBACK) == "proxy" {
+    // DIFF(etcd): etcd refuses this value, the default of 3.5, even without a discovery service.
+    if values.text(&table::DISCOVERY_FALLBACK) == "proxy"
+        && values.is_changed(&table::DISCOVERY_TOKEN)
+    {
         return Err(
             "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\""
                 .to_owned(),

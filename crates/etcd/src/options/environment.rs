@@ -30,7 +30,7 @@ pub(super) fn merge(
                 .push(Diagnostic::SpecialVariable { name: name.clone(), value: value.clone() });
             continue;
         }
-        let Some(flag) = settings::flags().find(|flag| flag.variable() == *name) else {
+        let Some(flag) = settings::accepted_flags().find(|flag| flag.variable() == *name) else {
             if !NON_SETTING_VARIABLES.contains(&name.as_str()) {
                 diagnostics.push(Diagnostic::UnknownVariable(format!("{name}={value}")));
             }

@@ -314,7 +314,7 @@ fn contradictions_have_etcds_texts() {
         ("--feature-gates LeaseCheckpointPersist=true", "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint"),
         ("--auto-compaction-mode foo --auto-compaction-retention 1h", "unknown auto-compaction-mode \"foo\", supported values periodic, revision"),
         ("--logger capnslog", "--logger=capnslog is removed in v3.5"),
-        ("--discovery-fallback proxy", "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\""),
+        ("--discovery-fallback proxy --discovery-token=a --discovery-endpoints=a:1", "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\""),
         ("--config-file /nope", "open /nope: no such file or directory"),
         ("--discovery-srv=a --initial-cluster=a=http://a:1", "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\""),
         ("--discovery-token=t --discovery-endpoints=a,", "--discovery-endpoints must not contain empty endpoints"),

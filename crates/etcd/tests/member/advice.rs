@@ -156,8 +156,8 @@ fn a_directory_in_use_is_a_warning() {
 #[test]
 fn settings_that_have_no_effect_are_named() {
     let scratch = Scratch::new("advice-ignored");
-    let end = Launch::new(&scratch.data()).env("ETCD_ENABLE_V2", "true").start().terminate();
-    assert_advice(&end, "unrecognized environment variable", "the v2 API is gone");
+    let end = Launch::new(&scratch.data()).env("ETCD_DEBUG", "true").start().terminate();
+    assert_advice(&end, "unrecognized environment variable", "ETCD_LOG_LEVEL=debug");
 
     let launch = configure(&scratch, "quota-backend-byte: 1").env("ETCD_VERSION", "3");
     // The server would inherit this one, and name it.

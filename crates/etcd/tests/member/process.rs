@@ -42,8 +42,7 @@ fn a_command_line_that_cannot_be_parsed_is_code_2() {
     #[rustfmt::skip]
     let table = [
         (&["--nope"][..], "flag provided but not defined: -nope"),
-        (&["--discovery", "x"], "flag provided but not defined: -discovery"),
-        (&["--experimental-peer-skip-client-san-verification"], "flag provided but not defined"),
+        (&["--experimental-memory-mlock=maybe"], "invalid boolean value \"maybe\" for -experimental-memory-mlock"),
         (&["--heartbeat-interval", "x"], "invalid value \"x\" for flag -heartbeat-interval: "),
         (&["--name"], "flag needs an argument: -name"),
         (&["--pre-vote=maybe"], "invalid boolean value \"maybe\" for -pre-vote: parse error"),

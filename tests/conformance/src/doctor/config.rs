@@ -28,9 +28,10 @@ use Settings::{File, Flags, Variables};
 
 /// The settings, the doctor's exit code, and texts in its findings. Certificates are in `../tls`.
 #[rustfmt::skip]
-const CASES: [(Settings, i32, &[&str]); 24] = [
+const CASES: [(Settings, i32, &[&str]); 25] = [
     (Flags("--snapshot-count 10000"), 0, &[]),
-    (Flags("--enable-v2 --experimental-initial-corrupt-check=true --logger zap --proxy off"), 2, &["-enable-v2", "-experimental-initial-corrupt-check", "-proxy"]),
+    (Flags("--enable-v2 --experimental-initial-corrupt-check=true --logger zap --proxy off"), 2, &["--enable-v2", "the v2 API is gone"]),
+    (Flags("--enable-v2=false --experimental-initial-corrupt-check=true --proxy off"), 0, &[]),
     (Flags("--pre-vote false"), 2, &["is not a valid flag"]),
     (Flags("--heartbeat-interval=500"), 2, &["--election-timeout"]),
     (Flags("--initial-cluster=other=http://127.0.0.1:1"), 2, &["first start"]),

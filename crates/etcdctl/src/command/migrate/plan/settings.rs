@@ -11,7 +11,7 @@ use crate::command::migrate::members::Node;
 use crate::server_binary::{self, Problem};
 
 const NAME: &str = "quorate accepts the settings";
-const REMEDY: &str = "quorate does not start with these settings, because etcd ignores or misreads them. Correct them, restart etcd with them, and check that its clients still work.";
+const REMEDY: &str = "quorate does not start with these settings, because etcd ignores or misreads them, or because their feature is gone. Correct them, restart etcd with them, and check that its clients still work.";
 
 /// `None` if no member runs etcd.
 pub(super) async fn check(nodes: &[Node], steps: &[Step]) -> Option<Check> {
