@@ -58,7 +58,7 @@ pub use keys::{KeyFilter, keys_at};
 pub use merge::{MERGE_AFTER, MergeStats, merge};
 pub use name::TimelineId;
 pub use point::PointSpec;
-pub use prefix::{Action, Counts, Difference, PrefixOptions, PrefixRestore};
+pub use prefix::{Action, Counts, Difference, LaterWrites, PrefixOptions, PrefixRestore, Scope};
 pub use prune::{DivergedTimeline, Pruned, Retention, prune};
 pub use rebuild::rebuild;
 pub use resolve::{Target, resolve, unix_time_hint};

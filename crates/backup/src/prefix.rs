@@ -5,6 +5,7 @@
 
 mod compare;
 mod live;
+mod undo;
 mod write;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use crate::progress::Progress;
 use crate::{Error, KeyFilter, Result, Store, Target, keys_at};
 use compare::{Differences, PreviewStatus, RemainingDifferences};
 use live::Cluster;
+use undo::UndoneRevision;
 use write::Writer;
 
 /// How many conflicts an error names.
@@ -36,12 +38,45 @@ pub struct PrefixOptions<'a> {
     pub prefix: &'a [u8],
     /// The directory for the copy of a base.
     pub work_dir: &'a Path,
-    /// Whether to keep keys that did not exist at the recovery point.
-    pub keep_new_keys: bool,
+    /// Which keys are restored.
+    pub scope: Scope,
+    /// Which later writes may be undone.
+    pub later_writes: LaterWrites,
     /// Whether keys whose lease no longer exists are put without one, instead of being skipped.
     pub drop_ended_leases: bool,
     /// Whether the cluster ID may differ from the backup's.
     pub allow_other_cluster: bool,
+}
+
+/// Which keys under the prefix a restore sets back to the recovery point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The keys that are missing.
+    MissingKeys,
+    /// The keys that the revision after the point has changed, and nobody has written since.
+    NextRevision,
+}
+
+impl Scope {
+    /// The flags that identify the recovery point. A relative time such as `10m ago` would resolve
+    /// differently in the next run.
+    #[must_use]
+    pub fn flags(self, target: &Target<'_>) -> String {
+        let timeline = target.timeline.id.number;
+        match self {
+            Self::MissingKeys => format!("--timeline {timeline} --at {}", target.revision),
+            Self::NextRevision => format!("--timeline {timeline} --undo {}", target.revision + 1),
+        }
+    }
+}
+
+/// The later writes that the user has asked to undo as well.
+#[derive(Clone, Copy, Debug)]
+pub struct LaterWrites {
+    /// Whether keys that existed at the point get its value and lease back.
+    pub overwrite: bool,
+    /// Whether keys that did not exist at the point are deleted.
+    pub delete_new_keys: bool,
 }
 
 /// What a restore does with a key.
@@ -55,6 +90,14 @@ pub enum Action {
     Delete,
     /// Leaves the key as it is, since its lease no longer exists.
     Skip,
+    /// Leaves the key as it is, since it was written later.
+    Keep,
+}
+
+impl Action {
+    fn is_write(self) -> bool {
+        !matches!(self, Self::Skip | Self::Keep)
+    }
 }
 
 /// A key that differs between the cluster and the point.
@@ -88,6 +131,8 @@ pub struct Counts {
     pub deleted: u64,
     /// Keys whose lease no longer exists.
     pub skipped: u64,
+    /// Keys whose later write stays.
+    pub kept: u64,
 }
 
 impl Counts {
@@ -97,6 +142,7 @@ impl Counts {
             Action::Change => &mut self.changed,
             Action::Delete => &mut self.deleted,
             Action::Skip => &mut self.skipped,
+            Action::Keep => &mut self.kept,
         } += 1;
     }
 
@@ -113,8 +159,9 @@ pub struct PrefixRestore<'a> {
     options: &'a PrefixOptions<'a>,
     cluster: Cluster,
     desired: BTreeMap<Bytes, KeyValue>,
-    /// The flags that identify the recovery point. A relative time such as `10m ago` would resolve
-    /// differently in the next run.
+    /// `None` unless the scope is one revision.
+    undone: Option<UndoneRevision>,
+    /// The flags that identify the recovery point.
     point: String,
 }
 
@@ -126,14 +173,33 @@ impl<'a> PrefixRestore<'a> {
         options: &'a PrefixOptions<'a>,
     ) -> Result<Self> {
         let cluster = Cluster::connect(options, target.timeline.id.cluster).await?;
+        let undone = match options.scope {
+            Scope::MissingKeys => None,
+            Scope::NextRevision => Some(UndoneRevision::read(store, target, options.prefix).await?),
+        };
         let filter = KeyFilter::Prefix(options.prefix);
         let desired = keys_at(store, target, filter, options.work_dir).await?;
-        if desired.is_empty() {
+        if desired.is_empty() && undone.is_none() {
             let revision = target.revision;
             warn!(revision, "the point has no key with this prefix; check the prefix and --at");
         }
-        let point = format!("--timeline {} --at {}", target.timeline.id.number, target.revision);
-        Ok(Self { options, cluster, desired, point })
+        Ok(Self { options, cluster, desired, undone, point: options.scope.flags(target) })
+    }
+
+    /// Whether the restore concerns a key at all.
+    fn covers(&self, key: &[u8]) -> bool {
+        match &self.undone {
+            Some(undone) => undone.has_changed(key),
+            None => self.options.later_writes.delete_new_keys || self.desired.contains_key(key),
+        }
+    }
+
+    /// Whether a key may be set back to the point while the cluster has `live`.
+    fn may_write(&self, key: &[u8], live: Option<&KeyValue>) -> bool {
+        let LaterWrites { overwrite, delete_new_keys } = self.options.later_writes;
+        let is_requested = if self.desired.contains_key(key) { overwrite } else { delete_new_keys };
+        is_requested
+            || self.undone.as_ref().map_or(live.is_none(), |undone| undone.is_last_write(key, live))
     }
 
     /// Reports each difference, and changes nothing. Returns the revision of the cluster that was
@@ -153,11 +219,12 @@ impl<'a> PrefixRestore<'a> {
     }
 
     /// Makes the changes of the preview at the revision `previewed`, except those that are already
-    /// made. Without a preview it deletes nothing. Reports each key after it was written.
+    /// made. Without a preview it deletes only keys of an undone revision. Reports each key after
+    /// it was written.
     ///
     /// # Errors
-    /// If one of the keys was changed by another client, or the cluster fails. The message says how
-    /// much was written.
+    /// If another client has changed a key that [`LaterWrites`] selects, or the cluster fails. The
+    /// message says how much was written.
     pub async fn apply(
         &self,
         previewed: Option<i64>,
@@ -167,10 +234,10 @@ impl<'a> PrefixRestore<'a> {
         let remaining_differences =
             || RemainingDifferences::new(self, previewed.unwrap_or(current), current);
         let planned = check(remaining_differences()).await?;
-        if previewed.is_none() && planned.deleted > 0 {
+        if previewed.is_none() && self.undone.is_none() && planned.deleted > 0 {
             return Err(Error::Rejected(format!(
                 "the restore would delete {} keys that did not exist at the point. Nothing was written. Run it \
-                 without --apply, and pass the flags that this preview prints; or add --keep-new-keys",
+                 without --apply, and pass the flags that this preview prints",
                 planned.deleted
             )));
         }
@@ -180,11 +247,10 @@ impl<'a> PrefixRestore<'a> {
         let mut counts = Counts::default();
         let on_written = |difference: &Difference| {
             counts.add(difference.action);
-            progress.advance(usize::from(difference.action != Action::Skip));
+            progress.advance(usize::from(difference.action.is_write()));
             report(difference).map_err(output_error)
         };
-        let Err(error) =
-            Writer::new(&self.cluster, on_written).write_all(remaining_differences()).await
+        let Err(error) = Writer::new(self, on_written).write_all(remaining_differences()).await
         else {
             return Ok(counts);
         };

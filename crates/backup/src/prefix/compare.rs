@@ -41,7 +41,7 @@ impl<'a> Differences<'a> {
             };
             let live = if order.is_le() { self.live.pop() } else { None };
             let mut desired = if order.is_ge() { self.desired.next().cloned() } else { None };
-            if let Some(action) = self.decide(live.as_ref(), &mut desired).await? {
+            if let Some(action) = self.decide(&key, live.as_ref(), &mut desired).await? {
                 return Ok(Some(Difference { action, key, live, desired }));
             }
         }
@@ -51,25 +51,29 @@ impl<'a> Differences<'a> {
     /// if the options require it.
     async fn decide(
         &self,
+        key: &[u8],
         live: Option<&KeyValue>,
         desired: &mut Option<KeyValue>,
     ) -> Result<Option<Action>> {
         let PrefixRestore { options, cluster, .. } = self.restore;
+        if !self.restore.covers(key) || is_same(live, desired.as_ref()) {
+            return Ok(None);
+        }
+        let may_write = self.restore.may_write(key, live);
         let Some(desired) = desired else {
-            return Ok(if options.keep_new_keys { None } else { Some(Action::Delete) });
+            return Ok(Some(if may_write { Action::Delete } else { Action::Keep }));
         };
-        if desired.lease != 0
-            && !is_same(live, Some(desired))
-            && !cluster.has_lease(desired.lease).await?
-        {
-            if !options.drop_ended_leases {
+        if desired.lease != 0 && !cluster.has_lease(desired.lease).await? {
+            if options.drop_ended_leases {
+                desired.lease = 0;
+            } else if may_write {
                 return Ok(Some(Action::Skip));
             }
-            desired.lease = 0;
         }
         Ok(match live {
+            _ if is_same(live, Some(desired)) => None,
+            _ if !may_write => Some(Action::Keep),
             None => Some(Action::Put),
-            Some(_) if is_same(live, Some(desired)) => None,
             Some(_) => Some(Action::Change),
         })
     }
@@ -105,7 +109,7 @@ impl<'a> RemainingDifferences<'a> {
 
     pub(super) async fn next(&mut self) -> Result<Option<(PreviewStatus, Difference)>> {
         let Some(current) = self.current.next().await? else { return Ok(None) };
-        if current.action == Action::Skip {
+        if !current.action.is_write() {
             return Ok(Some((PreviewStatus::Planned, current)));
         }
         let Some(previewed) = &mut self.previewed else {
@@ -125,6 +129,7 @@ impl<'a> RemainingDifferences<'a> {
             .last_previewed
             .as_ref()
             .filter(|last_previewed| last_previewed.key == current.key)
+            .filter(|last_previewed| last_previewed.action != Action::Keep)
         {
             Some(last_previewed) if last_previewed.mod_revision() == current.mod_revision() => {
                 PreviewStatus::Planned

@@ -16,8 +16,8 @@ use client::{Code, Compare, Comparison, Delete, EtcdError, Put, TxnResponse};
 use tracing::{info, warn};
 
 use super::compare::{PreviewStatus, RemainingDifferences, is_same};
-use super::live::{Cluster, with_advice};
-use super::{Action, Difference, PREVIEW_AGAIN};
+use super::live::with_advice;
+use super::{Action, Difference, PREVIEW_AGAIN, PrefixRestore};
 use crate::{Error, Result};
 
 /// The default of etcd's `--max-txn-ops`.
@@ -32,7 +32,7 @@ const ATTEMPTS_MAX: u32 = 6;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 
 pub(super) struct Writer<'a, F> {
-    cluster: &'a Cluster,
+    restore: &'a PrefixRestore<'a>,
     on_written: F,
     queue: VecDeque<Difference>,
     /// The limits of a transaction. They shrink when the server rejects one.
@@ -46,9 +46,9 @@ pub(super) struct Writer<'a, F> {
 }
 
 impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
-    pub(super) fn new(cluster: &'a Cluster, on_written: F) -> Self {
+    pub(super) fn new(restore: &'a PrefixRestore<'a>, on_written: F) -> Self {
         Self {
-            cluster,
+            restore,
             on_written,
             queue: VecDeque::new(),
             operations_max: OPERATIONS_MAX,
@@ -64,7 +64,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         mut remaining_differences: RemainingDifferences<'_>,
     ) -> Result {
         while let Some((state, difference)) = remaining_differences.next().await? {
-            if difference.action == Action::Skip {
+            if !difference.action.is_write() {
                 (self.on_written)(&difference)?;
             } else if state == PreviewStatus::Planned {
                 self.enqueue(detached(difference));
@@ -111,7 +111,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         let count = self.next_batch_len();
         let error = match self.send(count).await {
             Ok(response) => {
-                self.cluster.check_id(response.header)?;
+                self.restore.cluster.check_id(response.header)?;
                 if !response.succeeded {
                     return self.reconcile(count).await;
                 }
@@ -149,7 +149,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 
     /// Postpones the changes that need more space, or fails if that cannot help.
     async fn handle_no_space(&mut self, error: &client::Error) -> Result {
-        let has_alarm = self.cluster.has_nospace().await;
+        let has_alarm = self.restore.cluster.has_nospace().await;
         if !self.lacks_space && has_alarm != Some(true) {
             self.lacks_space = true;
             std::mem::take(&mut self.queue)
@@ -172,7 +172,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
     }
 
     async fn send(&self, count: usize) -> client::Result<TxnResponse> {
-        let mut txn = self.cluster.client.txn();
+        let mut txn = self.restore.cluster.client.txn();
         for Difference { key, live, desired, .. } in self.queue.iter().take(count) {
             let key = &key[..];
             txn = txn.when(match live {
@@ -187,23 +187,26 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         txn.await
     }
 
-    /// Reads the keys of a transaction whose comparisons have failed. Fails if another client has
-    /// changed one.
+    /// Reads the keys of a transaction whose comparisons have failed. A key that another client has
+    /// changed is kept, which is an error if the user has asked to set it back regardless.
     async fn reconcile(&mut self, count: usize) -> Result {
         let before = self.queue.len();
         let mut conflict = None;
         let mut unchanged: Vec<Difference> = Vec::new();
         for difference in Vec::from_iter(self.queue.drain(..count)) {
             let response =
-                self.cluster.client.get(&difference.key[..]).await.map_err(with_advice)?;
-            self.cluster.check_id(response.header)?;
+                self.restore.cluster.client.get(&difference.key[..]).await.map_err(with_advice)?;
+            self.restore.cluster.check_id(response.header)?;
             let live = response.kvs.first();
             if is_same(live, difference.desired.as_ref()) {
                 (self.on_written)(&difference)?;
             } else if live.map_or(0, |kv| kv.mod_revision) == difference.mod_revision() {
                 unchanged.push(difference);
-            } else {
+            } else if self.restore.may_write(&difference.key, live) {
                 conflict.get_or_insert(difference.key);
+            } else {
+                let live = live.cloned();
+                (self.on_written)(&Difference { action: Action::Keep, live, ..difference })?;
             }
         }
         // A transaction is atomic. If an attempt whose response was lost wrote some keys, the

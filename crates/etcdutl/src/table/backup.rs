@@ -33,7 +33,7 @@ pub(super) const BACKUP: Command<Action> = Command::parent("backup <subcommand>"
         .flags(&[AT, BASE, TIMELINE, TOLERANCE, WORK_DIR]),
     leaf("repair <store> --data-dir {data dir}", One, "Repairs the corrupted database of a stopped member, keeping its WAL and member ID", repair::run)
         .flags(&[Flag::directory("data-dir", "Path to the member's data directory").required(), WAL_DIR, TIMELINE]),
-    leaf("restore-prefix <store> <prefix> --at {point}", Between(2, 2), "Previews or restores the keys with a prefix in a running cluster", prefix::run)
+    leaf("restore-prefix <store> <prefix> (--at {point} | --undo {revision})", Between(2, 2), "Restores missing keys, or undoes a revision, in a running cluster", prefix::run)
         .flags(RESTORE_PREFIX).persistent(CONNECTION),
     leaf("history <store> [key]", Between(1, 2), "Prints the changes of keys, with their revisions and times", search::history).flags(&[
         text("from", "The first revision or time (default: the oldest)"), TO, PREFIX, KEYS_ONLY, TIMELINE,
@@ -78,10 +78,13 @@ const WORK_DIR: Flag = Flag::directory(
 
 #[rustfmt::skip]
 const RESTORE_PREFIX: &[Flag] = &[
-    text("at", "A revision, or a time such as \"10m ago\", \"yesterday 14:30\" or the output of date").required(),
+    text("at", "A revision, or a time such as \"10m ago\", \"yesterday 14:30\" or the output of date"),
+    number("undo", "Undo this revision, instead of restoring the keys that are missing since --at"),
     Flag::switch("apply", "Write the keys. Without this flag, the command only shows what it would do"),
     number("previewed-revision", "Apply exactly what the preview at this revision of the cluster has shown"),
-    Flag::switch("keep-new-keys", "Don't delete keys that did not exist at the recovery point"),
+    Flag::switch("overwrite", "Also set keys back that were written later"),
+    Flag::switch("delete-new-keys", "Also delete keys that did not exist at the recovery point"),
+    Flag::switch("keep-new-keys", "Don't delete keys that did not exist at the recovery point (the default)").hidden(),
     Flag::switch("drop-ended-leases", "Restore keys whose lease has expired or was revoked as permanent keys, instead of skipping them"),
     Flag::switch("allow-other-cluster", "Accept a cluster whose ID differs from the backup's"),
     Flag::switch("allow-empty-prefix", "Accept the empty prefix, which selects all keys"),

@@ -2,7 +2,9 @@
 
 use std::io;
 
-use backup::{Action, Counts, Difference, PrefixOptions, PrefixRestore};
+use backup::{
+    Action, Counts, Difference, LaterWrites, PointSpec, PrefixOptions, PrefixRestore, Scope,
+};
 use cobra::Input;
 use serde_json::json;
 
@@ -14,14 +16,15 @@ use crate::failure::{Failure, Result};
 use crate::log;
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
-    let at = point(input, "at")?;
+    let (at, scope) = recovery_point(input)?;
     let previewed = previewed(input)?;
     let work_dir = work_dir(input);
     let options = PrefixOptions {
         prefix: prefix(input)?,
         client: client_config(&with_environment(input)?)?,
         work_dir: &work_dir,
-        keep_new_keys: input.bool("keep-new-keys"),
+        scope,
+        later_writes: later_writes(input)?,
         drop_ended_leases: input.bool("drop-ended-leases"),
         allow_other_cluster: input.bool("allow-other-cluster"),
     };
@@ -44,7 +47,35 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             &[("keys", counts.skipped.into())],
         );
     }
-    write_summary(&session, out, &target, previewed_revision, counts)
+    if counts.kept > 0 {
+        log::warn(
+            "keys that were written later stay as they are; --overwrite sets them back",
+            &[("keys", counts.kept.into())],
+        );
+    }
+    write_summary(&session, out, &target, scope, previewed_revision, counts)
+}
+
+/// Reads `--at`, or `--undo`, whose recovery point is the revision before.
+fn recovery_point(input: &Input) -> Result<(PointSpec, Scope)> {
+    match (input.changed("at"), input.changed("undo")) {
+        (true, false) => Ok((point(input, "at")?, Scope::MissingKeys)),
+        (false, true) => match i64::try_from(input.uint("undo")) {
+            Ok(revision @ 2..) => Ok((PointSpec::Revision(revision - 1), Scope::NextRevision)),
+            _ => Err(invalid("undo", "it must be a revision that `etcdutl backup history` prints")),
+        },
+        _ => Err(Failure::arguments(
+            "pass either --at with the point to restore, or --undo with the revision to undo",
+        )),
+    }
+}
+
+fn later_writes(input: &Input) -> Result<LaterWrites> {
+    let delete_new_keys = input.bool("delete-new-keys");
+    if delete_new_keys && input.bool("keep-new-keys") {
+        return Err(invalid("delete-new-keys", "it contradicts --keep-new-keys"));
+    }
+    Ok(LaterWrites { overwrite: input.bool("overwrite"), delete_new_keys })
 }
 
 /// Extends an out-of-space error with what is full, and on which member.
@@ -92,19 +123,23 @@ fn write_difference(
     Difference { action, live, desired, .. }: &Difference,
 ) -> io::Result<()> {
     let input = session.input;
-    let action = match action {
+    let name = match action {
         Action::Put => "PUT",
         Action::Change => "CHANGE",
         Action::Delete => "DELETE",
         Action::Skip => "SKIP",
+        Action::Keep => "KEEP",
     };
     if session.is_json {
         let [from, to] = [live, desired].map(|kv| kv.as_ref().map(|kv| kv_json(input, kv)));
-        return writeln!(out, "{}", json!({ "action": action, "from": from, "to": to }));
+        return writeln!(out, "{}", json!({ "action": name, "from": from, "to": to }));
     }
-    let mut sides = Vec::from_iter(live.iter().chain(desired).map(|kv| kv_text(input, kv)));
+    // The line of a kept key shows what stays, or what is not restored if the key is absent.
+    let sides_max = if *action == Action::Keep { 1 } else { 2 };
+    let mut sides =
+        Vec::from_iter(live.iter().chain(desired).take(sides_max).map(|kv| kv_text(input, kv)));
     sides.dedup();
-    writeln!(out, "{action} {}", sides.join(" -> "))
+    writeln!(out, "{name} {}", sides.join(" -> "))
 }
 
 /// `previewed_revision` is the cluster's revision after a preview, and `None` after the keys were
@@ -113,14 +148,15 @@ fn write_summary(
     session: &Session<'_>,
     out: Out<'_>,
     target: &backup::Target<'_>,
+    scope: Scope,
     previewed_revision: Option<i64>,
     counts: Counts,
 ) -> Result {
     let timeline = target.timeline.id.number;
     let revision = target.revision;
-    let Counts { put, changed, deleted, skipped } = counts;
+    let Counts { put, changed, deleted, skipped, kept } = counts;
     let flags = previewed_revision.map(|previewed_revision| {
-        format!("--timeline {timeline} --at {revision} --previewed-revision {previewed_revision} --apply")
+        format!("{} --previewed-revision {previewed_revision} --apply", scope.flags(target))
     });
     if session.is_json {
         let summary = json!({
@@ -133,6 +169,7 @@ fn write_summary(
             "changed": changed,
             "deleted": deleted,
             "skipped": skipped,
+            "kept": kept,
         });
         return Ok(writeln!(out, "{summary}")?);
     }

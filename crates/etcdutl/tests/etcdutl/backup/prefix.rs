@@ -6,8 +6,8 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use client::Put;
 use client::auth::{KeyRange, PermissionType};
+use client::{Delete, Put};
 use serde_json::Value;
 use server::settings::ExtraSettings;
 use testkit::listen;
@@ -16,6 +16,8 @@ use testkit::process::output_of;
 use super::support::Setup;
 
 const RESTORE: &str = "restore-prefix app/ --at latest";
+/// Makes the prefix equal to the point.
+const REVERT: &str = "restore-prefix app/ --at latest --overwrite --delete-new-keys";
 
 /// Backs up these keys.
 fn backed_up(keys: impl IntoIterator<Item = Put>) -> Setup {
@@ -57,7 +59,7 @@ fn a_preview_writes_nothing_and_its_flags_apply_exactly_that() {
         setup.put(key, "new");
     }
     let before = live_keys(&setup, "a");
-    let preview = setup.succeeds(RESTORE);
+    let preview = setup.succeeds(REVERT);
     let expected = [
         r#"CHANGE "app/changed" "new" -> "app/changed" "old""#,
         r#"DELETE "app/new" "new""#,
@@ -65,15 +67,15 @@ fn a_preview_writes_nothing_and_its_flags_apply_exactly_that() {
         "Preview of revision 6: 1 to put, 1 to change, 1 to delete, 0 skipped.",
     ];
     assert_eq!(Vec::from_iter(preview.lines().take(4)), expected);
-    let json = setup.succeeds(&format!("{RESTORE} --keep-new-keys -w json"));
+    let json = setup.succeeds(&format!("{RESTORE} --overwrite --keep-new-keys -w json"));
     let lines: Vec<Value> = json.lines().map(|line| line.parse().expect("JSON")).collect();
     assert_eq!(lines[1]["to"]["key"], "YXBwL/8A");
     assert_eq!((&lines[2]["deleted"], &lines[2]["previewed_revision"]), (&0.into(), &10.into()));
-    setup.fails_with(&format!("{RESTORE} --apply"), "would delete 1 keys");
+    setup.fails_with(&format!("{REVERT} --apply"), "would delete 1 keys");
     setup.fails_with(&format!("{RESTORE} --apply --previewed-revision 99"), "future revision");
     assert_eq!(live_keys(&setup, "a"), before);
 
-    let apply = apply_command(&setup, RESTORE);
+    let apply = apply_command(&setup, REVERT);
     setup.put("app/later", "new");
     setup.put("app/same", "new");
     assert!(setup.succeeds(&apply).contains("1 put, 1 changed, 1 deleted"));
@@ -88,7 +90,7 @@ fn a_change_after_the_preview_stops_the_restore_before_it_writes() {
     for key in ["app/a", "app/b", "app/c", "app/d"] {
         setup.put(key, "bad");
     }
-    let apply = apply_command(&setup, RESTORE);
+    let apply = apply_command(&setup, REVERT);
     setup.put("app/b", "newer");
     setup.put("app/d", "newer");
     let revision = setup.call(async |client| client.delete("app/c").await).header.expect("header");
@@ -96,6 +98,52 @@ fn a_change_after_the_preview_stops_the_restore_before_it_writes() {
     setup.call(async |client| client.compact(revision.revision, true).await);
     setup.fails_with(&apply, "Make a new preview");
     assert_eq!(live_keys(&setup, "app/"), ["app/a=bad", "app/b=newer", "app/d=newer"]);
+}
+
+#[test]
+fn by_default_only_missing_keys_are_restored_while_others_change() {
+    let setup = backed_up(["app/a", "app/b", "app/c"].map(|key| Put::new(key, "old")));
+    setup.call(async |client| client.delete("app/").prefix().await);
+    setup.put("app/b", "1");
+    setup.put("app/new", "1");
+    let apply = apply_command(&setup, RESTORE);
+    for key in ["app/b", "app/c", "app/new"] {
+        setup.put(key, "2");
+    }
+    assert!(setup.succeeds(&apply).contains("1 put, 0 changed, 0 deleted"));
+    assert!(setup.succeeds(&format!("{RESTORE} --apply")).contains("0 put, 0 changed, 0 deleted"));
+    assert_eq!(live_keys(&setup, "app/"), ["app/a=old", "app/b=2", "app/c=2", "app/new=2"]);
+}
+
+#[test]
+fn one_revision_is_undone_and_each_later_write_stays() {
+    let keys = ["app/d1", "app/d2", "app/d3", "app/p1", "app/p2", "app/p3", "app/x", "other"];
+    let setup = backed_up(keys.map(|key| Put::new(key, "old")));
+    let backup_process = setup.follow("", "following");
+    setup.call(async |client| {
+        let mut txn = client.txn().then(Delete::new("app/d").prefix());
+        for key in ["app/n1", "app/n2", "app/p1", "app/p2", "app/p3", "other"] {
+            txn = txn.then(Put::new(key, "bad"));
+        }
+        txn.await?;
+        for key in ["app/d2", "app/d3", "app/n2", "app/p2"] {
+            client.put(key, "later").await?;
+        }
+        let [first, second, third] = ["app/d3", "app/p3", "app/x"].map(Delete::new);
+        client.txn().then(first).then(second).then(third).await
+    });
+    setup.wait_stored(15);
+    backup_process.stop();
+    let undo = "restore-prefix app/ --undo 10";
+    assert!(apply_command(&setup, undo).contains("--timeline 1 --undo 10 --previewed-revision"));
+    for done in ["1 put, 1 changed, 1 deleted", "0 put, 0 changed, 0 deleted"] {
+        assert!(setup.succeeds(&format!("{undo} --apply")).contains(done));
+        let expected = "app/d1=old app/d2=later app/n2=later app/p1=old app/p2=later other=bad";
+        assert_eq!(live_keys(&setup, "").join(" "), expected);
+    }
+    setup.fails_with("restore-prefix app/ --undo 16", "the backup ends at revision 15");
+    setup.fails_with("restore-prefix other --undo 11", "has changed no key");
+    setup.fails_with("restore-prefix app/ --undo 10 --at 9", "either --at");
 }
 
 fn restart_with_rule(setup: &mut Setup, rule: &str) {
@@ -114,7 +162,7 @@ fn a_full_prefix_is_restored_if_the_keys_of_the_point_fit() {
             Ok(())
         });
         restart_with_rule(&mut setup, rule);
-        let text = setup.succeeds(&apply_command(&setup, RESTORE));
+        let text = setup.succeeds(&apply_command(&setup, REVERT));
         assert!(text.contains("300 put, 0 changed, 300 deleted"), "{text}");
         assert_eq!(live_keys(&setup, "app/").len(), 300);
     }
@@ -190,16 +238,28 @@ fn intercepted(
 }
 
 #[test]
-fn a_concurrent_change_is_kept_and_another_run_finishes() {
+fn a_key_that_is_created_during_the_restore_is_kept_and_the_others_are_restored() {
     let setup = deleted_keys();
     let (succeeded, log) = intercepted(&setup, &apply_command(&setup, RESTORE), || {
+        setup.put("app/150", "theirs");
+        false
+    });
+    assert!(succeeded && log.contains("299 put"), "{log}");
+    assert!(log.contains(r#"KEEP "app/150" "theirs""#), "{log}");
+    assert_eq!(live_keys(&setup, "app/150"), ["app/150=theirs"]);
+}
+
+#[test]
+fn a_concurrent_change_stops_an_overwrite_and_another_run_finishes() {
+    let setup = deleted_keys();
+    let (succeeded, log) = intercepted(&setup, &apply_command(&setup, REVERT), || {
         setup.put("app/150", "theirs");
         false
     });
     assert!(!succeeded && log.contains("stopped after 128 of 300 keys"), "{log}");
     assert!(log.contains(r#"changed the key "app/150""#), "{log}");
     assert_eq!(live_keys(&setup, "app/15"), ["app/150=theirs"]);
-    assert!(setup.succeeds(&apply_command(&setup, RESTORE)).contains("171 put, 1 changed"));
+    assert!(setup.succeeds(&apply_command(&setup, REVERT)).contains("171 put, 1 changed"));
     assert!(setup.succeeds(RESTORE).contains("nothing to write"));
 }
 
@@ -218,7 +278,7 @@ fn a_page_that_is_too_large_is_read_in_smaller_ones() {
     for number in 0..6 {
         setup.put(&format!("app/{number}"), &"v".repeat(1 << 20));
     }
-    let apply = apply_command(&setup, &format!("{RESTORE} --keys-only"));
+    let apply = apply_command(&setup, &format!("{REVERT} --keys-only"));
     assert!(setup.succeeds(&apply).contains("0 put, 1 changed, 5 deleted"));
     assert_eq!(live_keys(&setup, "app/"), ["app/3=old"]);
 }
@@ -284,10 +344,11 @@ fn permissions_on_the_prefix_suffice_and_the_empty_prefix_needs_a_flag() {
         client.auth_enable().await
     });
     setup.fails_with("restore-prefix ap --at latest --user app:secret", "Pass a --user that may");
-    setup.succeeds(&apply_command(&setup, &format!("{RESTORE} --user app:secret")));
+    setup.succeeds(&apply_command(&setup, &format!("{REVERT} --user app:secret")));
     assert_eq!(live_keys(&setup, ""), ["app/a=old", "other="]);
     for (flag, succeeded) in [("", false), ("--allow-empty-prefix", true)] {
-        let line = format!("restore-prefix --at latest --user root:secret --apply {flag}");
+        let line =
+            format!("restore-prefix --at latest --user root:secret --overwrite --apply {flag}");
         let output = output_of(setup.command(&line).arg(""));
         assert_eq!(output.code == 0, succeeded);
         assert_eq!(live_keys(&setup, "other") == ["other=old"], succeeded);
