@@ -3,6 +3,9 @@
 //! DIFF(etcd): upstream etcdctl reads input of any length, and ignores its encoding.
 
 use std::io::{self, BufRead, BufReader, Read, Stdin};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
 use encoding_rs::{Encoding, UTF_8};
 
@@ -82,5 +85,29 @@ impl Lines {
     /// The input that has arrived after the last line. This does not wait for more.
     pub(crate) fn unread(&self) -> &[u8] {
         self.input.buffer()
+    }
+
+    /// Reads the input after the last line, until it ends, exceeds the size of a request, or is
+    /// silent for `timeout`. Also returns whether it has ended.
+    pub(crate) fn rest(self, timeout: Duration) -> (Vec<u8>, bool) {
+        let Self { mut input, send_bytes_max, .. } = self;
+        let (sender, chunks) = mpsc::sync_channel(1);
+        thread::spawn(move || {
+            while let Ok(chunk @ [_, ..]) = input.fill_buf() {
+                let len = chunk.len();
+                if sender.send(chunk.to_vec()).is_err() {
+                    return;
+                }
+                input.consume(len);
+            }
+        });
+        let mut rest = Vec::new();
+        while rest.len() <= send_bytes_max {
+            match chunks.recv_timeout(timeout) {
+                Ok(chunk) => rest.extend(chunk),
+                Err(error) => return (rest, error == RecvTimeoutError::Disconnected),
+            }
+        }
+        (rest, false)
     }
 }

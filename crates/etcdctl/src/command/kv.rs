@@ -50,6 +50,7 @@ pub(crate) const DELETE: &[Flag] = &[
 ];
 
 pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
+    reject_surplus_words(session, "get command takes one key and an optional range_end")?;
     // The flags are checked before there is a client.
     range(&session.input, Get::new).map(drop)?;
     let client = session.timed_client()?;
@@ -67,6 +68,16 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     range.keys.drain(output::stdout).map_err(|error| spool_failure(&error))?;
     output::stdout(&after);
     Ok(())
+}
+
+/// DIFF(etcd): upstream etcdctl ignores the words after the second argument.
+fn reject_surplus_words(session: &Session, usage: &str) -> Result<(), Exit> {
+    match session.args().len() {
+        0..=2 => Ok(()),
+        count => Err(Exit::arguments(format!(
+            "{usage}, but got {count} arguments; quote an argument that has blanks"
+        ))),
+    }
 }
 
 /// Rejects flags of `get` that are for another format. Upstream etcdctl does so after the RPC.
@@ -230,13 +241,8 @@ pub(crate) fn is_serializable(consistency: &str, reported_value: &str) -> Result
 }
 
 pub(crate) fn put(session: &mut Session) -> Result<(), Exit> {
+    reject_surplus_words(session, "put command takes one key and one value")?;
     let put = put_request(&session.input, || stdin::value(session.send_bytes_max()))?;
-    if session.args().len() > 2 {
-        // DIFF(etcd): upstream etcdctl ignores them silently.
-        output::stderr(
-            "Warning: the words after the value are ignored; quote a key or value that has blanks\n",
-        );
-    }
     let client = session.timed_client()?;
     let response =
         session.rpc("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;

@@ -1,5 +1,7 @@
 //! The command `make-mirror`.
 
+mod extra_keys;
+
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use cobra::{Flag, Kind};
 use crate::exit::{ERROR, Exit};
 use crate::session::Session;
 use crate::{output, printable};
+use extra_keys::Policy;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -21,6 +24,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     Flag::new("max-txn-ops", Kind::Uint, "128", "Maximum number of operations permitted in a transaction during syncing updates."),
     Flag::text("dest-prefix", "destination prefix to mirror a prefix to a different prefix in the destination cluster"),
     Flag::switch("no-dest-prefix", "mirror key-values to the root of the destination cluster"),
+    Flag::text("extra-keys", "What to do at startup with keys that only the destination has: keep or delete (default: delete those that the source has deleted)").choices(&["keep", "delete"]),
     Flag::text("dest-cert", "Identify secure client using this TLS certificate file for the destination cluster"),
     Flag::text("dest-key", "Identify secure client using this TLS key file"),
     Flag::text("dest-cacert", "Verify certificates of TLS enabled secure servers using this CA bundle"),
@@ -31,6 +35,7 @@ pub(crate) const FLAGS: &[Flag] = &[
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "make-mirror takes one destination argument")?;
+    let policy = Policy::read(&session.input)?;
     let access = session.destination_access()?;
     let destination = session.connect_as(&[session.arg(0)], &access)?;
     let source = session.client()?;
@@ -52,6 +57,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         prefix,
         dest_prefix,
         max_txn_ops: usize::try_from(input.uint("max-txn-ops")).unwrap_or(usize::MAX).max(1),
+        policy,
         timeout: session.timeout(),
         mirrored_keys: Cell::new(0),
     };
@@ -70,7 +76,8 @@ struct Mirror {
     prefix: Vec<u8>,
     dest_prefix: Vec<u8>,
     max_txn_ops: usize,
-    /// The timeout for finding out why the destination is full.
+    policy: Policy,
+    /// The timeout for finding out why the destination is full, or what the source has deleted.
     timeout: Duration,
     /// Number of keys written or deleted so far.
     mirrored_keys: Cell<u64>,
@@ -82,6 +89,10 @@ impl Mirror {
     async fn run(&self, source: &Client, start_revision: i64) -> Result<(), Exit> {
         let mut syncer = Syncer::new(source, self.prefix.clone()).revision(start_revision);
         if start_revision == 0 {
+            let response = source.get(self.prefix.clone()).prefix().count_only().await?;
+            let revision = response.header.map_or(0, |header| header.revision);
+            extra_keys::delete(self, source, revision, self.policy).await?;
+            syncer = syncer.revision(revision);
             let mut initial_sync = syncer.sync_base().await?;
             while let Some(chunk) = initial_sync.next().await? {
                 for kv in chunk.kvs {

@@ -1,5 +1,8 @@
 //! The command `txn`, which reads conditions and operations line by line.
 
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
 use api::etcdserverpb::RequestOp;
 use client::{Compare, Comparison, Get, Op};
 use cobra::{Command, Outcome, Program};
@@ -70,9 +73,9 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     while let Some(line) = script.read_line()? {
         txn = txn.otherwise(script.operation(&line)?);
     }
-    if !is_comment(tokenizer::trim(script.lines.unread())) {
-        script.warn("the third empty line ends the transaction, and the text after it is ignored");
-    }
+    // A person who types the transaction waits for its result, and does not end the input.
+    let is_typed = interactive || io::stdin().is_terminal();
+    script.finish((!is_typed).then(|| session.timeout()))?;
     let response = session.rpc("KV/Txn", txn)?;
     session.print(&CommandOutput::Txn(&response))
 }
@@ -100,8 +103,26 @@ impl Script {
         }
     }
 
-    fn warn(&self, problem: &str) {
-        output::stderr(&format!("Warning: line {}: {problem}\n", self.lines.number));
+    /// Rejects text after the last section. With a timeout, it waits for the end of the input.
+    fn finish(self, timeout: Option<Duration>) -> Result<(), Exit> {
+        let first_number = self.lines.number + 1;
+        let (rest, has_ended) = match timeout {
+            Some(timeout) => self.lines.rest(timeout),
+            None => (self.lines.unread().to_vec(), true),
+        };
+        let mut lines = rest.split(|&byte| byte == b'\n');
+        if let Some(index) = lines.position(|line| !is_comment(tokenizer::trim(line))) {
+            return Err(invalid_line(
+                first_number + index,
+                "the third empty line has ended the transaction, but text follows; remove the surplus empty line, or run txn once for each transaction",
+            ));
+        }
+        if !has_ended {
+            output::stderr(
+                "Warning: the input has not ended after the transaction; close it, or pass --interactive\n",
+            );
+        }
+        Ok(())
     }
 
     fn compare(&mut self, line: &[u8]) -> Result<Compare, Exit> {
@@ -114,7 +135,8 @@ impl Script {
             self.request_bytes += condition.value.len();
         }
         if !is_comment(&condition.rest) {
-            self.warn("the text after the comparison is ignored; write one comparison on a line");
+            let problem = "text follows the comparison; write one comparison on a line";
+            return Err(invalid_line(self.lines.number, problem));
         }
         compare(line, condition)
     }
@@ -122,24 +144,25 @@ impl Script {
     fn operation(&mut self, line: &[u8]) -> Result<Op, Exit> {
         let words = tokenizer::split(line)?;
         let (operation, arguments) = operation(line, &words)?;
-        if matches!(operation, Op::Put(_)) && is_value_cut(&words, &arguments) {
-            let message = format!(
-                "line {}: only a part of the value would be stored; enclose the key and the value in straight quotes, and separate them with a plain space",
-                self.lines.number
-            );
-            return Err(Exit::new(INVALID_INPUT, message));
-        }
-        if let [_, last, surplus, ..] = &arguments[..]
-            && !(is_quoted(&words, last) && is_comment(surplus))
+        let number = self.lines.number;
+        if has_surplus_words(&words, &arguments)
+            || matches!(operation, Op::Put(_)) && is_value_cut(&words, &arguments)
         {
-            self.warn("the words after the second argument are ignored; quote one that has blanks");
+            return Err(invalid_line(
+                number,
+                "only a part of the line would be used; enclose each argument in straight quotes, and separate them with a plain space",
+            ));
         }
         if let Some(problem) = tokenizer::lookalike(&words, &arguments) {
-            self.warn(problem);
+            output::stderr(&format!("Warning: line {number}: {problem}\n"));
         }
         self.request_bytes += RequestOp::from(operation.clone()).encoded_len();
         Ok(operation)
     }
+}
+
+fn invalid_line(number: usize, problem: &str) -> Exit {
+    Exit::new(INVALID_INPUT, format!("line {number}: {problem}"))
 }
 
 /// Whether ignored text is empty, or is evidently not meant to have an effect.
@@ -151,15 +174,22 @@ fn is_quoted(words: &[Word], argument: &[u8]) -> bool {
     words.iter().any(|word| word.is_quoted && word.text == argument)
 }
 
-/// Whether a put would lose a part of its value for lack of quotes.
+/// Whether words follow the second argument. Only a closing quote shows that a comment is not a
+/// part of that argument.
+fn has_surplus_words(words: &[Word], arguments: &[Vec<u8>]) -> bool {
+    let [_, last, surplus @ ..] = arguments else { return false };
+    surplus.first().is_some_and(|first| {
+        !is_quoted(words, last) || is_quoted(words, first) || !is_comment(&surplus.join(&b' '))
+    })
+}
+
+/// Whether the opening quote of a put's value is a part of the key, as after a no-break space.
 fn is_value_cut(words: &[Word], arguments: &[Vec<u8>]) -> bool {
-    let [key, value, surplus @ ..] = arguments else { return false };
-    // After a no-break space, the opening quote of the value is a part of the key.
+    let [key, _, ..] = arguments else { return false };
     let key_text = String::from_utf8_lossy(key);
     let has_opening_quote =
         key_text.split(char::is_whitespace).skip(1).any(|part| part.starts_with(['"', '\'']));
-    let has_surplus = surplus.first().is_some_and(|word| !is_comment(word));
-    has_opening_quote && !is_quoted(words, key) || has_surplus && !is_quoted(words, value)
+    has_opening_quote && !is_quoted(words, key)
 }
 
 fn compare(line: &[u8], condition: Condition) -> Result<Compare, Exit> {

@@ -90,11 +90,17 @@ fn a_transaction_is_read_as_it_was_meant_or_with_a_message() {
         ("\u{feff}ver(\"k\") = \"0\"\r\n\r\nput k 'a b'\r\n\r\n\r\n", "a b\n", ""),
         ("\u{a0}\n\u{a0}put k a\u{3000}\n\u{b}\n\n", "a\n", ""),
         ("ver(\"k\") = \"0\" # new\n\nput k \"a\" # why\n\n\n", "a\n", ""),
-        ("\nput k a # why\n\n\n", "a\n", "Warning: line 2"),
-        ("\nput k \"a\" b\n\n\n", "a\n", "Warning: line 2"),
+        ("\nput k a # why\n\n\n", "", "Error: line 2"),
+        ("\nput k \"a\" b\n\n\n", "", "Error: line 2"),
+        ("\nput k \"a\" ; put l \"b\"\n\n\n", "", "Error: line 2"),
+        ("\nput k \"a\" \"#b\"\n\n\n", "", "Error: line 2"),
+        ("\nput k a\nget k l m\n\n\n", "", "Error: line 3"),
         ("\nput k “a”\n\n\n", "“a”\n", "typographic"),
-        ("ver(\"k\") = \"0\" && ver(\"l\") = \"1\"\n\nput k a\n\n\n", "a\n", "Warning: line 1"),
-        ("\nput k a\n\n\nput k b\n", "a\n", "Warning: line 4"),
+        ("ver(\"k\") = \"0\" && ver(\"l\") = \"1\"\n\nput k a\n\n\n", "", "Error: line 1"),
+        ("\nput k a\n\n\nput k b\n", "", "Error: line 5"),
+        ("\nput k a\n\n\n# then\nput k b", "", "Error: line 6"),
+        (&format!("\nput k a{}put k b\n", "\n".repeat(20_000)), "", "Error: line 20002"),
+        ("\nput k a\n\n\n\n# done\n", "a\n", ""),
         ("\nput k a b\n\n\n", "", "Error: line 2"),
         ("\nput k \"{\"a\":1}\"\n\n\n", "", "Error: line 2"),
         ("\nput k\u{a0}\"a b\"\n\n\n", "", "Error: line 2"),
@@ -105,6 +111,10 @@ fn a_transaction_is_read_as_it_was_meant_or_with_a_message() {
         assert_eq!(run("get k --print-value-only", b"").text(), stored, "{script:?}");
         assert_eq!(run("del k", b"").code, 0);
     }
+    for line in ["put k team a", "get k l m"] {
+        assert_ends(&run(line, b""), 128, "got 3 arguments");
+    }
+    assert_eq!(run("get k", b"").text(), "");
     assert_ends(&run("watch -i", b"\xff\xfew\0\n\0"), 3, "UTF-16");
     assert_ends(&run("watch -i", "\u{feff}watch k\u{a0}\n".as_bytes()), 3, "invisible");
     for (value, warning) in [("\u{feff}a", "byte order mark"), ("a\r\n", "CRLF"), ("a\n", "")] {

@@ -18,13 +18,11 @@ const ADDED_COMMANDS: [&str; 10] = [
 ];
 
 /// The beginnings of the warnings about words that the official tool ignores silently.
-const ADDED_WARNINGS: [&str; 5] = [
-    "Warning: unknown command ",
-    "Warning: the password has several words",
-    "Warning: the words after the value are ignored",
-    "Warning: line 2: the words after the second argument are ignored",
-    "Warning: line 4: the words after the second argument are ignored",
-];
+const ADDED_WARNINGS: [&str; 2] =
+    ["Warning: unknown command ", "Warning: the password has several words"];
+
+/// The flag that our `make-mirror` adds.
+const MIRROR_FLAG: &str = "--extra-keys";
 
 const LIST_TITLE: &str = "Additional Commands:\n";
 const SUGGESTIONS_TITLE: &str = "\n\nDid you mean this?\n";
@@ -36,6 +34,8 @@ pub(super) fn remove(step: &Step, mut output: CommandOutput) -> CommandOutput {
     }
     output.stdout = without_lock_flag(&without_list(&output.stdout));
     output.stderr = without_lock_flag(&output.stderr);
+    output.stdout = without_lines(&output.stdout, |line| line.contains(MIRROR_FLAG));
+    output.stderr = without_lines(&output.stderr, |line| line.contains(MIRROR_FLAG));
     let is_warning = |line: &str| ADDED_WARNINGS.iter().any(|text| line.starts_with(text));
     output.stderr = without_suggestions(&without_list(&without_lines(&output.stderr, is_warning)));
     output
