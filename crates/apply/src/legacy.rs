@@ -1,6 +1,8 @@
 //! Requests in the format of etcd's v2 store. Members of etcd before 3.6 still publish their name
 //! with them, and much older ones also set the cluster version. They are translated to v3 requests.
 
+use std::collections::BTreeMap;
+
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use api::internal::{InternalRequestRef, OpRef};
 use api::membershippb::{self, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
@@ -22,6 +24,14 @@ struct StoreRequest<'a> {
     method: &'a [u8],
     path: &'a [u8],
     value: &'a [u8],
+    is_directory: bool,
+    /// Whether the request compares the previous value or index.
+    is_conditional: bool,
+    /// When the key expires, in Unix nanoseconds; 0 for never.
+    expiration: u64,
+    is_recursive: bool,
+    /// The time up to which a `SYNC` removes expired keys.
+    time: u64,
 }
 
 /// Translates a v2 store request into an encoded `InternalRaftRequest`. `None` if `data` is not
@@ -55,13 +65,58 @@ pub fn is_v2_request(data: &[u8]) -> bool {
     StoreRequest::read(data).is_some_and(|request| !request.method.is_empty())
 }
 
-/// Whether an entry writes a client's key through the v2 API.
-#[must_use]
-pub fn writes_v2_key(data: &[u8]) -> bool {
-    let is_write = |request: StoreRequest<'_>| {
-        matches!(request.method, b"PUT" | b"POST") && request.path.starts_with(b"/1/")
-    };
-    StoreRequest::read(data).is_some_and(is_write)
+/// The keys that clients have in a v2 store, as far as its log shows them. Conditions are not
+/// evaluated, so a key that may exist counts.
+#[derive(Debug)]
+pub struct V2Keys {
+    /// The latest time at which each key may expire.
+    expirations: BTreeMap<String, u64>,
+    /// The time of the last `SYNC`.
+    time: u64,
+}
+
+impl V2Keys {
+    const NEVER: u64 = u64::MAX;
+
+    /// Begins with the keys of a snapshot.
+    pub fn new(names: impl IntoIterator<Item = String>) -> Self {
+        Self { expirations: names.into_iter().map(|name| (name, Self::NEVER)).collect(), time: 0 }
+    }
+
+    /// Follows an entry of any kind.
+    pub fn apply(&mut self, data: &[u8]) {
+        let Some(request) = StoreRequest::read(data) else { return };
+        if request.method == b"SYNC" {
+            self.time = request.time;
+        }
+        // The other directories are etcd's own, for its members and users.
+        let Some(name) = request.path.strip_prefix(b"/1/") else { return };
+        let name = format!("/{}", String::from_utf8_lossy(name));
+        let directory = format!("{name}/");
+        let expiration = if request.expiration == 0 { Self::NEVER } else { request.expiration };
+        match request.method {
+            b"PUT" | b"POST" if !request.is_directory => {
+                // A POST creates a key in the directory, whose name the entry does not have.
+                let name = if request.method == b"PUT" { name } else { directory };
+                let latest = self.expirations.entry(name).or_default();
+                *latest = expiration.max(*latest);
+            }
+            b"DELETE" if !request.is_conditional => {
+                self.expirations.remove(&name);
+                if request.is_recursive {
+                    self.expirations.retain(|name, _| !name.starts_with(&directory));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The names of the keys that are left, in order.
+    #[must_use]
+    pub fn into_names(self) -> Vec<String> {
+        let Self { expirations, time } = self;
+        expirations.into_iter().filter(|(_, end)| *end > time).map(|(name, _)| name).collect()
+    }
 }
 
 /// The member and the attributes that an entry publishes, in the v2 or v3 format.
@@ -105,6 +160,13 @@ impl<'a> StoreRequest<'a> {
                 (2, Value::Bytes(method)) => request.method = method,
                 (3, Value::Bytes(path)) => request.path = path,
                 (4, Value::Bytes(value)) => request.value = value,
+                (5, Value::Varint(1)) => request.is_directory = true,
+                (6, Value::Bytes([_, ..])) | (7, Value::Varint(1..)) => {
+                    request.is_conditional = true
+                }
+                (9, Value::Varint(expiration)) => request.expiration = expiration,
+                (12, Value::Varint(1)) => request.is_recursive = true,
+                (15, Value::Varint(time)) => request.time = time,
                 _ => {}
             }
         }

@@ -31,7 +31,6 @@ pub struct LoggedMembers {
     /// The members whose addition or new peer URLs may have been rejected. They are described with
     /// all URLs that they may have.
     unconfirmed_members: BTreeSet<u64>,
-    has_v2_keys: bool,
 }
 
 /// How a wrong record was corrected.
@@ -60,20 +59,13 @@ impl LoggedMembers {
     /// The members of a snapshot. `data` is that of the `.snap` file; it may be empty.
     #[must_use]
     pub fn new(conf_state: &ConfState, data: &[u8]) -> Self {
-        let v2store::Contents { members, has_v2_keys } = v2store::read(data);
+        let members = v2store::members(data);
         Self {
             voters: conf_state.voters.iter().copied().collect(),
             learners: conf_state.learners.iter().copied().collect(),
             details: members.into_iter().map(|member| (member.id, member)).collect(),
             unconfirmed_members: BTreeSet::new(),
-            has_v2_keys,
         }
-    }
-
-    /// Whether the snapshot has keys that clients wrote through the v2 API.
-    #[must_use]
-    pub fn has_v2_keys(&self) -> bool {
-        self.has_v2_keys
     }
 
     /// Applies a change that came after the snapshot.

@@ -116,29 +116,34 @@ pub fn is_loadable_v2_store(data: &[u8]) -> bool {
         && version.is_none_or(|text| Version::parse(text).is_some())
 }
 
-/// What quorate uses of a v2 store.
-#[derive(Default)]
-pub(crate) struct Contents {
-    pub(crate) members: Vec<Member>,
-    pub(crate) has_v2_keys: bool,
-}
-
-/// Reads the members in the data of a `.snap` file, and whether it has client keys. Data that is
-/// not a v2 store has neither.
-pub(crate) fn read(data: &[u8]) -> Contents {
-    let Ok(SnapshotJson { root }) = serde_json::from_slice(data) else {
-        return Contents::default();
-    };
-    let keys = root.descendant(&["1"]).and_then(|node| node.children.as_ref());
+/// Reads the members in the data of a `.snap` file. Data that is not a v2 store has none.
+pub(crate) fn members(data: &[u8]) -> Vec<Member> {
+    let Ok(SnapshotJson { root }) = serde_json::from_slice(data) else { return Vec::new() };
     let members = root.descendant(&["0", "members"]).and_then(|node| node.children.as_ref());
     let member = |(id, node): (&String, &StoredNode)| {
         let id = u64::from_str_radix(id, 16).ok()?;
         node.member(id)
     };
-    Contents {
-        members: members.into_iter().flatten().filter_map(member).collect(),
-        has_v2_keys: keys.is_some_and(|keys| !keys.is_empty()),
+    members.into_iter().flatten().filter_map(member).collect()
+}
+
+/// The names of the clients' keys in the data of a `.snap` file. Directories are not keys.
+#[must_use]
+pub fn v2_keys(data: &[u8]) -> Vec<String> {
+    let Ok(SnapshotJson { root }) = serde_json::from_slice(data) else { return Vec::new() };
+    let mut keys = Vec::new();
+    let mut pending = Vec::from_iter(root.descendant(&["1"]).map(|node| (String::new(), node)));
+    while let Some((path, node)) = pending.pop() {
+        match &node.children {
+            Some(children) => {
+                pending
+                    .extend(children.iter().map(|(name, node)| (format!("{path}/{name}"), node)));
+            }
+            None if path.is_empty() => {}
+            None => keys.push(path),
+        }
     }
+    keys
 }
 
 impl Store {

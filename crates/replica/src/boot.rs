@@ -26,6 +26,7 @@ mod restart;
 mod start;
 mod state;
 mod storage;
+mod v2_keys;
 
 use backend::{Backend, Reader};
 use cluster::Cluster;

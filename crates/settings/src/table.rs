@@ -308,9 +308,10 @@ declare! {
         /// Interpret 'auto-compaction-retention' one of: periodic|revision.
         AUTO_COMPACTION_MODE: Text = flag("auto-compaction-mode", "periodic").changeable(6) => derived(auto_compaction);
 
-        /// Phase of v2store deprecation; accepted, there is no v2 store.
+        /// Phase of v2store deprecation. Any phase but 'write-only' lets the member drop the v2 API
+        /// keys in a data directory of etcd 3.5.
         V2_DEPRECATION: Text = flag("v2-deprecation", "write-only").one_of(V2_PHASES).deprecated(V2_DEPRECATION_WARNING)
-            => program(checks);
+            => extra(v2_deprecation, with_v2_deprecation);
     }
 
     "Security" {

@@ -68,9 +68,32 @@ fn a_name_that_is_not_utf8_is_published() {
 }
 
 #[test]
-fn only_writes_below_the_directory_of_clients_are_keys_of_the_old_api() {
-    assert!(writes_v2_key(&store_request("PUT", "/1/a", "b")));
-    assert!(writes_v2_key(&store_request("POST", "/1/queue", "b")));
-    assert!(!writes_v2_key(&store_request("QGET", "/1/a", "")));
-    assert!(!writes_v2_key(&store_request("PUT", "/0/version", "3.5.0")));
+fn the_keys_of_clients_are_followed_through_the_log() {
+    const DIRECTORY: &[u8] = &[0x28, 1];
+    const IF_INDEX: &[u8] = &[0x38, 9];
+    const EXPIRES_AT_5: &[u8] = &[0x48, 5];
+    const RECURSIVE: &[u8] = &[0x60, 1];
+    const NONE: &[u8] = &[];
+    let log = [
+        ("PUT", "/0/version", NONE, "/d/old"),
+        ("PUT", "/2/users/root", NONE, "/d/old"),
+        ("QGET", "/1/a", NONE, "/d/old"),
+        ("PUT", "/1/empty", DIRECTORY, "/d/old"),
+        ("PUT", "/1/da", NONE, "/d/old /da"),
+        ("POST", "/1/d/queue", NONE, "/d/old /d/queue/ /da"),
+        ("DELETE", "/1/d", DIRECTORY, "/d/old /d/queue/ /da"),
+        ("DELETE", "/1/d", RECURSIVE, "/da"),
+        ("DELETE", "/1/da", IF_INDEX, "/da"),
+        ("DELETE", "/1/da", NONE, ""),
+        ("PUT", "/1/_lock", EXPIRES_AT_5, "/_lock"),
+        ("SYNC", "", &[0x78, 4], "/_lock"),
+        ("SYNC", "", &[0x78, 5], ""),
+    ];
+    for (last, step) in log.iter().enumerate() {
+        let mut keys = V2Keys::new(["/d/old".to_owned()]);
+        for (method, path, fields, _) in &log[..=last] {
+            keys.apply(&[&store_request(method, path, "")[..], fields].concat());
+        }
+        assert_eq!(keys.into_names().join(" "), step.3, "{step:?}");
+    }
 }

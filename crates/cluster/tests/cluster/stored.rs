@@ -334,3 +334,13 @@ proptest! {
         let _ = cluster::InitialCluster::parse(&String::from_utf8_lossy(&bytes));
     }
 }
+
+#[test]
+fn only_values_of_clients_are_v2_keys() {
+    let store = br#"{"Root":{"Children":{
+        "0":{"Children":{"version":{"Value":"3.5.0","Children":null}}},
+        "1":{"Children":{"empty":{"Children":{}},"d":{"Children":{"_k":{"Children":null}}}}},
+        "2":{"Children":{"enabled":{"Value":"false","Children":null}}}}}}"#;
+    assert_eq!(cluster::v2_keys(store), ["/d/_k"]);
+    assert_eq!(cluster::v2_keys(&Cluster::default().v2_snapshot()), [""; 0]);
+}

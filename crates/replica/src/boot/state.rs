@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use backend::Backend;
 use cluster::{Cluster, Correction, LoggedMembers};
 use platform::Disk;
-use raft::{ConfChange, Entry, EntryId, EntryType, HardState};
+use raft::{ConfChange, Entry, EntryId, EntryType, HardState, Snapshot};
 use wal::{Replay, SnapshotRecord, snap};
 
 use crate::data_dir::DataDir;
@@ -15,8 +15,6 @@ use crate::survey::Refusal;
 /// The state of a member that has been started before.
 #[derive(Debug)]
 pub struct State {
-    /// Whether the last snapshot or the WAL has v2 API keys, which are not kept.
-    pub has_v2_keys: bool,
     /// The members at the last applied entry, with the IDs from the WAL.
     pub cluster: Cluster,
     /// Corrections of member records that an old release had stored wrongly.
@@ -57,16 +55,26 @@ impl State {
         let mut cluster = Cluster::restore(backend)?;
         cluster.set_ids(metadata.node_id, metadata.cluster_id);
         let mut corrections = Vec::new();
-        let mut has_v2_keys = false;
         if LoggedMembers::count_in(&backend.reader())?
             && let Some(wal_members) = members_from_wal(dir, snapshot_record, &entries, applied)?
         {
             corrections = cluster.correct(&wal_members, backend)?;
-            has_v2_keys = wal_members.has_v2_keys()
-                || entries.iter().any(|entry| apply::legacy::writes_v2_key(&entry.data));
         }
         let snapshot = EntryId { term: snapshot_record.term, index: snapshot_record.index };
-        Ok(Some(Self { has_v2_keys, cluster, corrections, hard_state, snapshot, entries, applied }))
+        Ok(Some(Self { cluster, corrections, hard_state, snapshot, entries, applied }))
+    }
+}
+
+/// Reads the `.snap` file of a snapshot; `None` if it is missing or corrupted.
+pub(super) fn snapshot_file<D: Disk>(
+    dir: &DataDir<D>,
+    record: &SnapshotRecord,
+) -> Result<Option<Snapshot>, wal::Error> {
+    let name = snap::snap_name(record.term, record.index);
+    match snap::read(&dir.disk, &dir.snap_dir().join(name)) {
+        Err(wal::Error::Corrupt { .. }) => Ok(None),
+        Err(wal::Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
+        file => file.map(Some),
     }
 }
 
@@ -82,12 +90,7 @@ pub(super) fn members_from_wal<D: Disk>(
     let mut wal_members = if snapshot_record.index == 0 {
         LoggedMembers::default()
     } else {
-        let name = snap::snap_name(snapshot_record.term, snapshot_record.index);
-        let file = match snap::read(&dir.disk, &dir.snap_dir().join(name)) {
-            Err(wal::Error::Corrupt { .. }) => None,
-            Err(wal::Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => None,
-            file => Some(file?),
-        };
+        let file = snapshot_file(dir, snapshot_record)?;
         let file_conf_state = file.as_ref().map(|file| &file.metadata.conf_state);
         let Some(conf_state) = snapshot_record.conf_state.as_ref().or(file_conf_state) else {
             return Ok(None);

@@ -229,3 +229,22 @@ fn a_database_that_etcd_has_saved_under_too_low_an_index_is_not_installed() {
     receive(&disk, labelled(7)).expect("accepted");
     assert!(!disk.exists(&path).expect("a directory"));
 }
+
+#[test]
+fn v2_keys_count_only_in_a_directory_that_etcd_3_5_has_left() {
+    let put = |path: &str| [b"\x08\x07\x12\x03PUT\x1a\x04", path.as_bytes()].concat();
+    let history = ["/0/a", "/1/b", "/2/c"]
+        .into_iter()
+        .fold(history(), |history, path| history.push(raft::EntryType::Normal, put(path)));
+    let keys = |disk| {
+        let disk = history.beside(disk, 0);
+        let prepared = replica::boot::prepare(&files(&disk), &Start::Ordinary).expect("accepted");
+        prepared.v2_keys().expect("keys")
+    };
+    let at_3_5 = || {
+        let disk = history.database(history.entries.len());
+        change(disk, |backend| cluster::save_storage_version(None, backend))
+    };
+    assert_eq!(keys(as_of_etcd(at_3_5())), ["/b"]);
+    assert_eq!(keys(at_3_5()), [""; 0]);
+}

@@ -259,9 +259,10 @@ impl Disks {
         let guarded_disk = || Layered::new(SystemDisk::default(), guard.clone());
         let wal = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));
+        let v2_stage = options.extra_settings.v2_deprecation();
         let options = options::boot(config, options);
         let tls = &security.peers;
-        let loaded = data_dir::load(&wal, &backend, config, &options, tls, start_mode)?;
+        let loaded = data_dir::load(&wal, &backend, config, &v2_stage, &options, tls, start_mode)?;
         let memory_lock =
             if config.memory_mlock { Some(MemoryLock::new(&loaded.storage)) } else { None };
         let reclaimer = threads::reclaim::start(clock)?;

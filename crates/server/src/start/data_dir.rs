@@ -27,6 +27,7 @@ pub(crate) fn load<D: Disk>(
     wal_disk: &D,
     backend_disk: &D,
     config: &Config,
+    v2_deprecation: &str,
     options: &boot::Options,
     tls: &Tls,
     start_mode: &Start,
@@ -41,6 +42,7 @@ pub(crate) fn load<D: Disk>(
     let mut bootstrap = None;
     let (mut opened, state) = lock::wait(&db_path, || {
         let prepared = boot::prepare(&dir, start_mode)?;
+        restart::check_v2_keys(&prepared.v2_keys()?, v2_deprecation)?;
         // DIFF(etcd): etcd creates the database before it contacts the other members, and leaves it
         // if they reject it or do not respond. k0s takes that file for proof that the member has
         // joined, and next starts it without the flags for joining.

@@ -5,8 +5,25 @@ use platform::Disk;
 use replica::boot::{Loaded, Opened, Start, State};
 use tracing::{info, warn};
 
-use crate::ETCD_VERSION;
 use crate::start::failure::StartFailure;
+use crate::{ETCD_VERSION, LaunchError};
+
+/// Refuses a data directory with keys of the v2 API, unless the stage of `--v2-deprecation` lets
+/// the member drop them.
+///
+/// DIFF(etcd): etcd 3.6 refuses them only in a snapshot, and etcd 3.7 drops them.
+pub(super) fn check_v2_keys(keys: &[String], stage: &str) -> Result<(), LaunchError> {
+    let Some(first) = keys.first() else { return Ok(()) };
+    if matches!(stage, "write-only-skip-check" | "write-only-drop-data" | "gone") {
+        warn!(keys = keys.len(), "dropping the keys of the API v2, as --v2-deprecation allows");
+        return Ok(());
+    }
+    Err(LaunchError::Log(format!(
+        "detected disallowed custom content in v2store for stage --v2-deprecation=write-only: {} keys of the API v2, such as {}, would be lost. The data is unchanged. Start etcd 3.5 with --enable-v2 to save and delete them, or drop them with --v2-deprecation=write-only-drop-data",
+        keys.len(),
+        gotext::quote(first.as_bytes())
+    )))
+}
 
 /// Builds a member's components from its WAL state.
 pub(super) fn resume<D: Disk>(
@@ -23,12 +40,6 @@ pub(super) fn resume<D: Disk>(
         );
     }
     state.corrections.iter().for_each(log_correction);
-    if state.has_v2_keys {
-        warn!(
-            advice = "if they are needed, save them now from a member that still runs etcd 3.5 with --enable-v2, or copy this directory before its next snapshot",
-            "this data directory has had keys of the API v2, which this server neither serves nor keeps"
-        );
-    }
     let commit = state.hard_state.commit;
     let loaded = opened.resume(state, start_mode)?;
     if let Some(forced) = &loaded.forced {

@@ -72,7 +72,9 @@ pub(super) fn leader(nodes: &[Node], leader: Option<&Node>) -> Check {
 /// queried.
 pub(super) async fn v2_keys(nodes: &[Node], may_be_lost: bool) -> Option<Check> {
     const NAME: &str = "no keys of the API v2 are lost";
-    const REMEDY: &str = "quorate does not keep keys of the API v2, and they do not return with etcd. Save them, and bring their clients to the API v3. Then delete them and their folders, or add --drop-v2-keys.";
+    const REMEDY: &str = "quorate does not start on a data directory with keys of the API v2. Save them, and bring their clients to the API v3. Then delete them and their folders, or add --drop-v2-keys here and --v2-deprecation=write-only-drop-data to quorate's flags.";
+    const CONDITION: &str =
+        "quorate starts on that data only with --v2-deprecation=write-only-drop-data";
     let mut problems = Vec::new();
     for node in nodes {
         problems.extend(node.v2_keys().await);
@@ -80,7 +82,8 @@ pub(super) async fn v2_keys(nodes: &[Node], may_be_lost: bool) -> Option<Check> 
     if problems.is_empty() {
         None
     } else if may_be_lost {
-        Some(Check { allowed: problems, ..Check::new(NAME, []) })
+        let allowed = problems.iter().map(|problem| format!("{problem}; {CONDITION}")).collect();
+        Some(Check { allowed, ..Check::new(NAME, []) })
     } else {
         Some(Check { remedy: Some(REMEDY.to_owned()), ..Check::new(NAME, problems) })
     }
