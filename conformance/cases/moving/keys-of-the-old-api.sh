@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A member of 3.5 has keys of the API v2, first in its log and then in a snapshot. Each step of a move says that they will be lost.
+# A member of 3.5 has keys of the API v2, first in its log and then in a snapshot. The plan fails, and quorate starts only once it may drop them.
 # Not with etcd: it has no doctor and no plan.
 . "$(dirname "$0")/../lib.sh"
 for count in 100000 2; do
@@ -11,8 +11,10 @@ for count in 100000 2; do
     expect 'keys of the API v2' our_ctl 1 doctor --observe=1s
     expect 'FAILED  no keys of the API v2 are lost' our_ctl 1 migrate plan
     our_ctl 1 migrate plan --drop-v2-keys
+    expect write-only-drop-data our_ctl 1 migrate plan --drop-v2-keys
     stop 1
-    start "$etcd"
-    eventually says 'has had keys of the API v2' cat log1
+    expect 'disallowed custom content in v2store' timeout 60 "$etcd"
+    start "$etcd" --v2-deprecation=write-only-drop-data
+    eventually says 'dropping the keys of the API v2' cat log1
     stop 1
 done
