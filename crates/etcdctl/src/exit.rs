@@ -35,6 +35,11 @@ impl Exit {
     }
 }
 
+/// Ends a command that prints without end, once its output is lost. `main` prints the cause.
+pub(crate) fn check_output() -> Result<(), Exit> {
+    if stdio::output::has_failed() { Err(Exit::silent(ERROR)) } else { Ok(()) }
+}
+
 impl From<Error> for Exit {
     fn from(error: Error) -> Self {
         Self::new(ERROR, to_etcd_error(error))

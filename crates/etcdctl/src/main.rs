@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     let arguments = argv.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {
         stdio::version::print_for_flag(&command::completion::version_lines());
-        return ExitCode::SUCCESS;
+        return output::finish(0);
     }
     #[cfg(unix)]
     if let [first, program, arguments @ ..] = arguments
@@ -64,14 +64,14 @@ fn main() -> ExitCode {
             // A warning comes after the help, where it is seen.
             output::stdout(stdout.as_bytes());
             output::stderr(&stderr);
-            code.into()
+            output::finish(code)
         }
         Outcome::Run(action, input) => {
             platform::keep_heap_trimmed();
             log::enable_proxy_warnings();
             let mut session = Session::new(input, argv.clone());
             match action(&mut session) {
-                Ok(()) => ExitCode::SUCCESS,
+                Ok(()) => output::finish(0),
                 Err(Exit { code, message }) => {
                     if let Some(message) = message {
                         let text = advice::complete(&session.input, &message);
@@ -80,7 +80,7 @@ fn main() -> ExitCode {
                             hint::write(&message, &session);
                         }
                     }
-                    code.into()
+                    output::finish(code)
                 }
             }
         }

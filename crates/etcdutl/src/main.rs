@@ -34,7 +34,7 @@ fn main() -> ExitCode {
     let arguments = argv.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {
         stdio::version::print_for_flag(&command::version_lines());
-        return ExitCode::SUCCESS;
+        return output::finish(0);
     }
     let code = match table::PROGRAM.interpret(arguments) {
         Outcome::Run(action, input) => {
@@ -50,5 +50,5 @@ fn main() -> ExitCode {
             text.error.map_or(text.code, |error| Failure::new(error).report(&Words::default()))
         }
     };
-    code.into()
+    output::finish(code)
 }

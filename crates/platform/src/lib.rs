@@ -66,7 +66,7 @@ pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use limits::Limits;
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
-pub use partial_file::PartialFile;
+pub use partial_file::{PartialFile, check_close};
 pub use process::{
     ProcessStart, adopt_orphans, descendants, end_with_parent, own_binary, process_scope,
     process_state,

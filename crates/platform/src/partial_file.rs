@@ -60,8 +60,10 @@ impl PartialFile {
         &self.path
     }
 
-    /// Replaces the target, and makes the new name durable. The caller has fsynced the file.
+    /// Replaces the target, and makes the new name durable. The caller has fsynced the file. If
+    /// [`check_close`] fails, the target stays as it is.
     pub fn rename(self) -> io::Result<()> {
+        check_close(&self.file)?;
         fs::rename(&self.path, &self.target)?;
         OsDisk.sync_dir_if_possible(self.dir())
     }
@@ -94,6 +96,27 @@ impl Drop for PartialFile {
         // If the file was renamed, there is nothing to remove, and this fails.
         let _ = fs::remove_file(&self.path);
     }
+}
+
+/// Returns the error that closing a file would give. A mounted bucket uploads a file when it is
+/// closed, and reports a failure only then. This closes a duplicate of the descriptor, so the file
+/// keeps its lock.
+#[cfg(unix)]
+pub fn check_close(file: &impl std::os::fd::AsFd) -> io::Result<()> {
+    use std::os::fd::IntoRawFd as _;
+
+    fs::retry_interrupted(|| {
+        let duplicate = file.as_fd().try_clone_to_owned()?.into_raw_fd();
+        // SAFETY: nothing else owns the duplicate, and it is not used again.
+        let result = unsafe { libc::close(duplicate) };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    })
+}
+
+/// Does nothing, since Windows reports no write error when a file is closed.
+#[cfg(not(unix))]
+pub fn check_close<F>(_file: &F) -> io::Result<()> {
+    Ok(())
 }
 
 /// The name of the target, if `name` is that of a partial file.

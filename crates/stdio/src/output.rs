@@ -3,12 +3,40 @@
 //! there.
 
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+use std::process::ExitCode;
+use std::sync::OnceLock;
 
-/// Writes all bytes to standard output, and flushes it.
+/// The first failure of [`stdout`], like the error indicator of a stream in C.
+static FAILURE: OnceLock<io::Error> = OnceLock::new();
+
+/// Writes all bytes to standard output, and flushes it. A failure is left to [`finish`], so that it
+/// does not stop a command between two changes of a cluster.
 pub fn stdout(bytes: &[u8]) {
     let _lock = io::stdout().lock();
-    // A broken pipe has terminated the process, and other errors cannot be reported.
-    let _ = Stdout.write_all(bytes).and_then(|()| Stdout.flush());
+    if let Err(error) = Stdout.write_all(bytes).and_then(|()| Stdout.flush()) {
+        let _ = FAILURE.set(error);
+    }
+}
+
+/// Whether a call of [`stdout`] has failed. A command that prints without end must then stop.
+#[must_use]
+pub fn has_failed() -> bool {
+    FAILURE.get().is_some()
+}
+
+/// Returns the exit code of a program that ends with `code`. If output was lost, as on a full disk,
+/// it prints the cause, and the result is never 0.
+///
+/// DIFF(etcd): etcd's tools ignore such errors.
+#[must_use]
+pub fn finish(code: u8) -> ExitCode {
+    #[cfg(unix)]
+    if let Err(error) = platform::check_close(&io::stdout()) {
+        let _ = FAILURE.set(error);
+    }
+    let Some(error) = FAILURE.get() else { return code.into() };
+    stderr(&format!("Error: cannot write to standard output, so it is incomplete: {error}\n"));
+    code.max(crate::exit_code::ERROR).into()
 }
 
 /// Writes to standard error.

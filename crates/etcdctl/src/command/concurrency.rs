@@ -5,7 +5,7 @@ use client::{Client, GetResponse, ResponseHeader};
 
 use super::job::Job;
 use crate::command_output::CommandOutput;
-use crate::exit::{ERROR, Exit};
+use crate::exit::{ERROR, Exit, check_output};
 use crate::session::Session;
 
 pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
@@ -65,7 +65,8 @@ async fn print_key(
     {
         return Err(Exit::new(ERROR, message));
     }
-    session.print(&CommandOutput::Get(&response))
+    session.print(&CommandOutput::Get(&response))?;
+    check_output()
 }
 
 /// Ends the session after an interrupt while waiting. Revoking the lease also removes the waiter
@@ -111,6 +112,7 @@ async fn observe(session: &Session, client: &Client, name: &str) -> Result<(), E
         let response =
             GetResponse { header: Some(header), kvs: vec![leader], ..GetResponse::default() };
         session.print(&CommandOutput::Get(&response))?;
+        check_output()?;
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use super::child::{self, Failure};
 use crate::command_output::CommandOutput;
-use crate::exit::{ERROR, Exit, INTERRUPTED, INVALID_INPUT};
+use crate::exit::{ERROR, Exit, INTERRUPTED, INVALID_INPUT, check_output};
 use crate::printer::Printer;
 use crate::session::Session;
 use crate::stdin::Lines;
@@ -113,6 +113,7 @@ async fn print_events(watch: Watch, printer: Printer, exec: &[Vec<u8>]) -> Resul
             ..WatchResponse::default()
         };
         output::stdout(&printer.print(&CommandOutput::Watch(&watch_output))?);
+        check_output()?;
         if !exec.is_empty() {
             for event in &watch_output.events {
                 execute(exec, response.header.revision, event)?;

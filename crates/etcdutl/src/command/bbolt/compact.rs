@@ -104,6 +104,9 @@ fn write<T>(
     fill: impl FnOnce(&mut Db<OsDisk>) -> std::result::Result<T, bolt::Error>,
 ) -> Result<T> {
     let options = Options { page_size, no_sync: true, alloc_bytes: 0, ..Options::default() };
-    let copy = || fill(&mut Db::open(OsDisk, &output.partial_path, options)?);
-    Ok(progress::step("copying the rows", copy)?)
+    let mut copy = Db::open(OsDisk, &output.partial_path, options)?;
+    let result = progress::step("copying the rows", || fill(&mut copy))?;
+    // Dropping the database closes the file, and would discard the error.
+    output.check_close()?;
+    Ok(result)
 }

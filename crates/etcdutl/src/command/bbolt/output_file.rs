@@ -70,8 +70,14 @@ impl<'a> OutputFile<'a> {
         Ok(Self { path, partial_path, file, permissions })
     }
 
+    /// Fails if the file system has not stored what was written so far.
+    pub(super) fn check_close(&self) -> Result {
+        platform::check_close(&self.file).map_err(Failure::disk("close", &self.partial_path))
+    }
+
     /// Gives the file its final name.
     pub(super) fn publish(self) -> Result {
+        self.check_close()?;
         self.file
             .set_permissions(self.permissions.clone())
             .map_err(Failure::disk("chmod", &self.partial_path))?;
