@@ -44,23 +44,15 @@ impl<A: Copy> Program<A> {
             Ok(resolved) => resolved,
             Err(reason) => return Outcome::Print(Text::unknown_command(reason, self.root.name())),
         };
-        let mut outcome = self.outcome(&root, &resolved, args);
-        if let (Some(word), Outcome::Print(text)) =
-            (find::unknown_subcommand(&resolved), &mut outcome)
-        {
+        if let Some(word) = find::unknown_subcommand(&resolved) {
+            // DIFF(etcd): cobra prints the help, and succeeds.
             let command_path = usage::path_text(&resolved.path);
-            let message =
-                format!("unknown command {} for \"{command_path}\"", crate::go::quote(word));
+            let quoted = crate::go::quote(word);
             let suggestion = find::suggestion(&resolved.path, word);
-            if resolved.path.iter().any(|node| node.command.extra) {
-                *text = Text::unknown_command(format!("{message}; {suggestion}"), &command_path);
-            } else {
-                // DIFF(etcd): cobra prints only the help, and succeeds. The exit code stays,
-                // because scripts read it.
-                text.stderr += &format!("Warning: {message}, so nothing was done; {suggestion}\n");
-            }
+            let reason = format!("unknown command {quoted} for \"{command_path}\"; {suggestion}");
+            return Outcome::Print(Text::unknown_command(reason, &command_path));
         }
-        outcome
+        self.outcome(&root, &resolved, args)
     }
 
     /// Whether the words name a command that is [extra](Command::extra()), or is below one.

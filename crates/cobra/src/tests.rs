@@ -141,9 +141,7 @@ fn help_has_groups_flags_and_a_footer() {
         ("member", member),
         (
             "member nope",
-            &format!(
-                "{member}Warning: unknown command \"nope\" for \"tool member\", so nothing was done; `tool member --help` lists the commands|"
-            ),
+            "1 !Error: unknown command \"nope\" for \"tool member\"; `tool member --help` lists the commands|Run 'tool member --help' for usage.|",
         ),
         ("help member", member),
         ("member -h", member),

@@ -147,10 +147,10 @@ pub(crate) fn perf(session: &mut Session) -> Result<(), Exit> {
     let started_at = Instant::now();
     let report = session.wait(run_perf_load(session, &clients, load));
     let seconds = started_at.elapsed().as_secs_f64();
-    cleanup(session, &clients[0]);
+    let is_clean = cleanup(session, &clients[0]);
     defragment_after(session, &clients[0])?;
     let rate = report.latencies.len() as f64 / seconds;
-    let mut passed = report.print_errors();
+    let mut passed = report.print_errors() && is_clean;
     let mut report_result = |is_ok: bool, pass: String, fail: String| {
         passed &= is_ok;
         output::line(if is_ok { &pass } else { &fail });
@@ -238,7 +238,10 @@ async fn put_all(
     report.take()
 }
 
-fn cleanup(session: &Session, client: &Client) {
+/// Returns whether the keys were deleted, and compacted if that was requested.
+///
+/// DIFF(etcd): upstream etcdctl passes although it has left its keys behind.
+fn cleanup(session: &Session, client: &Client) -> bool {
     let client = client.with_timeout(CLEANUP_TIMEOUT);
     let prefix = session.input.bytes("prefix");
     match session.rpc("KV/DeleteRange", client.delete(prefix).prefix()) {
@@ -248,10 +251,13 @@ fn cleanup(session: &Session, client: &Client) {
                 && let Err(exit) = compact(session, &client, revision)
             {
                 output::stderr(&format!("Error: {}\n", exit.message.unwrap_or_default()));
+                return false;
             }
+            true
         }
         Err(error) => {
             output::line(&format!("FAIL: Cleanup failed during key deletion: ERROR({error})"));
+            false
         }
     }
 }

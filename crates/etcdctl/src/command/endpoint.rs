@@ -14,19 +14,36 @@ use crate::output;
 use crate::progress::with_spinner;
 use crate::session::{Connector, Session};
 
-/// The endpoints of the flag, or with `--cluster` the [`member_urls`].
+/// The endpoints of the flag, or with `--cluster` the [`member_urls`]. There is at least one.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
-    if session.input.bool("cluster") {
+    let endpoints = if session.input.bool("cluster") {
         // DIFF(etcd): upstream etcdctl also sends the password to URLs without TLS.
         let client = session.connect(session.endpoints());
-        member_urls(session, &client.map_err(|exit| Exit { code: ERROR, ..exit })?)
+        member_urls(session, &client.map_err(|exit| Exit { code: ERROR, ..exit })?)?
     } else if !session.input.text("discovery-srv").is_empty() {
         // DIFF(etcd): upstream etcdctl looks up the SRV records, and then uses `--endpoints`
         // anyway.
-        Ok(session.endpoints().to_vec())
+        session.endpoints().to_vec()
     } else {
-        Ok(session.input.list("endpoints").to_vec())
+        session.input.list("endpoints").to_vec()
+    };
+    if endpoints.is_empty() {
+        // DIFF(etcd): upstream etcdctl does nothing, and succeeds.
+        return Err(Exit::arguments("there is no endpoint to ask; name one with --endpoints"));
     }
+    Ok(endpoints)
+}
+
+/// Reads the configuration of a command that takes no arguments.
+///
+/// DIFF(etcd): upstream etcdctl ignores them, so `--endpoints A B` succeeds without asking B.
+fn configure(session: &mut Session) -> Result<(), Exit> {
+    session.configure(&[])?;
+    let word = gotext::quote(session.arg(0).as_bytes());
+    session.expect_args(
+        0,
+        format!("unexpected argument {word}; list all members in --endpoints, separated by commas"),
+    )
 }
 
 /// The client URLs of all members, except those that would downgrade TLS. This needs no quorum.
@@ -48,7 +65,7 @@ fn format_elapsed(started_at: Instant) -> String {
 }
 
 pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
-    session.configure(&[])?;
+    configure(session)?;
     let endpoints = endpoints(session)?;
     let connectors = endpoints.into_iter().map(|endpoint| {
         let connector = session.connector_for(&endpoint)?;
@@ -156,7 +173,7 @@ fn query_each<T>(
 }
 
 pub(crate) fn status(session: &mut Session) -> Result<(), Exit> {
-    session.configure(&[])?;
+    configure(session)?;
     let call = async |client: &Client, endpoint: &str| client.status(endpoint).await;
     let (responses, last_error) = query_each(session, "Maintenance/Status", "status", call)?;
     session.print(&CommandOutput::Status(&responses))?;
@@ -164,7 +181,7 @@ pub(crate) fn status(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn hashkv(session: &mut Session) -> Result<(), Exit> {
-    session.configure(&[])?;
+    configure(session)?;
     let revision = session.input.int("rev");
     let call = async |client: &Client, endpoint: &str| client.hash_kv(endpoint, revision).await;
     let (responses, last_error) = query_each(session, "Maintenance/HashKV", "hash", call)?;
@@ -179,7 +196,7 @@ pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
     if let data_dir @ [_, ..] = session.input.bytes("data-dir") {
         return super::offline::defrag(data_dir);
     }
-    session.configure(&[])?;
+    configure(session)?;
     let mut failed = false;
     for endpoint in endpoints(session)? {
         let client = session.client_at(&endpoint)?;

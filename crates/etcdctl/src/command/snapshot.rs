@@ -1,18 +1,22 @@
 //! The command `snapshot save`.
 
-use std::path::PathBuf;
-use std::time::Instant;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use client::{Client, Error};
+use client::{Client, Error, SnapshotProgress};
+use platform::fs;
 use stdio::words::os_str;
 
 use super::concurrency::Stop;
-use crate::exit::{Exit, INTERRUPTED, to_etcd_error};
+use crate::exit::{ERROR, Exit, INTERRUPTED, to_etcd_error};
 use crate::log;
 use crate::log::NAMED_LOGGER;
 use crate::output;
 use crate::progress::{Progress, Unit};
 use crate::session::Session;
+
+/// What is appended to the name of a snapshot that may be stale.
+const UNCONFIRMED_SUFFIX: &str = ".unconfirmed";
 
 pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "snapshot save expects one argument <filename>")?;
@@ -32,8 +36,10 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let bar = Progress::new("snapshot", Unit::Bytes);
     let mut has_started = false;
     let mut stop = session.wait(async { Stop::unless_ignored() })?;
+    let mut unconfirmed_file = file.clone();
+    unconfirmed_file.as_mut_os_string().push(UNCONFIRMED_SUFFIX);
     let saved = session.wait(async {
-        let saving = client.snapshot_save(&file, |progress| {
+        let report_progress = |progress: SnapshotProgress| {
             if !has_started {
                 has_started = true;
                 log_created(&part_path);
@@ -42,7 +48,12 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
                 log::write(record.text("endpoint", &endpoint));
             }
             bar.set(progress.received_bytes, progress.total_bytes);
-        });
+        };
+        let saving = async {
+            let doubt = find_doubt(&client, session.timeout()).await?;
+            let target = if doubt.is_some() { &unconfirmed_file } else { &file };
+            Ok((client.snapshot_save(target, report_progress).await?, doubt))
+        };
         tokio::select! {
             saved = saving => Some(saved),
             // Dropping the future deletes the partial file.
@@ -52,7 +63,8 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     bar.finish();
     // DIFF(etcd): upstream etcdctl exits immediately and leaves the partial file.
     let saved = saved.ok_or_else(|| Exit::new(INTERRUPTED, "interrupted"))?;
-    let saved = saved.map_err(|error| report_failure(&client, error, &part_path, has_started))?;
+    let (saved, doubt) =
+        saved.map_err(|error| report_failure(&client, error, &part_path, has_started))?;
     let closing = "completed snapshot read; closing";
     log::write(info(NAMED_LOGGER, "v3@v3.7.5/maintenance.go:302", closing));
     let took = gotext::std_duration(started_at.elapsed());
@@ -62,12 +74,42 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         .text("took", &took)
         .text("etcd-version", &saved.version);
     log::write(record);
+    if let Some(doubt) = doubt {
+        return Err(keep_unconfirmed(&unconfirmed_file, &file, doubt));
+    }
     log::write(info("", "snapshot/v3_snapshot.go:121", "saved").text("path", &path));
     output::line(&format!("Snapshot saved at {path}"));
     if !saved.version.is_empty() {
         output::line(&format!("Server version {}", saved.version));
     }
     Ok(())
+}
+
+/// Makes a linearizable read, after which the member has every write that was acknowledged before.
+/// Returns the error of that read, if any. It fails if the member cannot be reached.
+///
+/// DIFF(etcd): upstream etcdctl takes the snapshot of a member that is cut off for a backup.
+async fn find_doubt(client: &Client, timeout: Duration) -> client::Result<Option<Error>> {
+    // This needs no quorum, and waits for a connection as long as the snapshot would. So the time
+    // that a member takes to start does not count against the read.
+    if let Err(error @ Error::DeadlineExceeded { .. }) = client.member_list_serializable().await {
+        return Err(error);
+    }
+    Ok(client.with_timeout(timeout).get("health").count_only().await.err())
+}
+
+/// Gives a snapshot that may be stale the requested name, unless that would replace a file. Returns
+/// the command's error.
+fn keep_unconfirmed(saved: &Path, requested: &Path, doubt: Error) -> Exit {
+    let is_free = matches!(fs::exists(requested), Ok(false));
+    let kept = if is_free && fs::rename(saved, requested).is_ok() { requested } else { saved };
+    let message = format!(
+        "no quorum has confirmed that this member is up to date ({}), so its snapshot may lack acknowledged writes. \
+         It is kept at {} for a rescue. For a backup, name a voter that is healthy",
+        to_etcd_error(doubt),
+        kept.display()
+    );
+    Exit::new(ERROR, message)
 }
 
 fn only_endpoint(session: &Session) -> Result<String, Exit> {

@@ -43,20 +43,15 @@ fn new_commands_are_listed_completed_and_suggested() {
 }
 
 #[test]
-fn an_unknown_subcommand_gets_a_suggestion() {
-    // etcd's commands keep their exit codes, and ours fail.
-    for (line, code, expected) in [
-        (
-            "member lsit",
-            0,
-            "unknown command \"lsit\" for \"etcdctl member\", so nothing was done; did you mean `etcdctl member list`?",
-        ),
-        ("user g", 0, "`etcdctl user get` or `etcdctl user grant-role`?"),
-        ("lease nonsense", 0, "`etcdctl lease --help` lists the commands"),
-        ("settings relaod", 1, "did you mean `etcdctl settings reload`?"),
+fn an_unknown_subcommand_fails_with_a_suggestion() {
+    for (line, expected) in [
+        ("member lsit", "\"lsit\" for \"etcdctl member\"; did you mean `etcdctl member list`?"),
+        ("user g", "`etcdctl user get` or `etcdctl user grant-role`?"),
+        ("lease nonsense", "`etcdctl lease --help` lists the commands"),
+        ("settings relaod", "did you mean `etcdctl settings reload`?"),
     ] {
         let run = etcdctl(&line.split(' ').collect::<Vec<_>>());
-        assert!(run.code == code && run.stderr.contains(expected), "{line}: {run:?}");
+        assert!(run.code == 1 && run.stderr.contains(expected), "{line}: {run:?}");
     }
     assert_eq!(etcdctl(&["member", "-w", "json"]).stderr, "");
 }

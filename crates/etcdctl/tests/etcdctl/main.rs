@@ -4,6 +4,7 @@
 mod commands;
 mod completion;
 mod discovery;
+mod exit_codes;
 mod forward_proxies;
 mod input;
 mod lost_leases;
