@@ -112,8 +112,7 @@ declare! {
         /// Type of the free list of the backend ('array' or 'map').
         BACKEND_BBOLT_FREELIST_TYPE: Text = flag("backend-bbolt-freelist-type", "map") => nowhere(ONE_FREELIST);
 
-        /// Maximum time before the backend transaction is committed (0 is 100ms, or up to 5s under
-        /// a light load of small writes).
+        /// Maximum time before the backend transaction is committed (0 is 100ms).
         BACKEND_BATCH_INTERVAL: Duration = flag("backend-batch-interval", "0s") => config(backend_batch_interval);
 
         /// Maximum operations before the backend transaction is committed (0 is 10000).
