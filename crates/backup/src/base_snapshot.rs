@@ -10,6 +10,7 @@ use tracing::{info, warn};
 
 use crate::name::ObjectName;
 use crate::progress::Progress;
+use crate::resolve::BaseChoice;
 use crate::revisions::READ_AHEAD;
 use crate::{
     BaseSnapshot, Change, Error, Nanos, RestorePoint, Result, Revisions, Store, Target, TimelineId,
@@ -55,8 +56,8 @@ pub(crate) async fn check_part(store: &Store, name: &str) -> Result {
     Ok(())
 }
 
-/// Marks a base snapshot as bad. Pruning then does not rely on it, and a restore prefers an earlier
-/// one.
+/// Marks a base snapshot as bad. Pruning then does not rely on it, and a restore uses it only if
+/// the user names it.
 pub(crate) async fn reject(
     store: &Store,
     id: TimelineId,
@@ -83,10 +84,16 @@ pub(crate) async fn download_for<'a>(
             Ok(()) => {
                 info!(revision, time, "read a base");
                 if let Some(error) = &missing_key {
-                    warn!(%error, "using an earlier base, which may have older users and roles");
+                    warn!(%error, "a later base cannot be decrypted");
                 }
-                if target.timeline.is_rejected(base_snapshot) {
-                    warn!("`backup verify` has found wrong data in this base");
+                let is_wrong =
+                    target.timeline.is_rejected(base_snapshot) || base_snapshot.has_hash_mismatch;
+                if is_wrong && target.base_choice != BaseChoice::Named {
+                    return Err(Error::Rejected(format!(
+                        "the base of {time} has data from a damaged member, and no intact base leads to revision {}. \
+                         Choose another point. To restore or export this one all the same, pass --base {time}",
+                        target.revision
+                    )));
                 }
                 let revisions_to_replay = revision.saturating_add(1)..=target.revision;
                 return Ok((
@@ -95,7 +102,7 @@ pub(crate) async fn download_for<'a>(
                 ));
             }
             Err(error) if error.is_loss() => {
-                warn!(%error, "looking for an earlier base, which may have older users and roles");
+                warn!(%error, "looking for an earlier base");
             }
             Err(error @ Error::Key(_)) => {
                 missing_key.get_or_insert(error);

@@ -9,8 +9,8 @@ use platform::PartialFile;
 
 use crate::local_db::scratch_file;
 use crate::progress::Progress;
-use crate::rebuild::rebuild_in;
-use crate::{Error, Nanos, Result, Store, Target, local_db};
+use crate::verify::restore_in;
+use crate::{Error, Nanos, RestoreReport, Result, Store, Target, local_db};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
@@ -27,12 +27,14 @@ pub struct ExportReport {
 /// durable, so the future can be dropped at any time.
 ///
 /// # Errors
-/// If the target cannot be restored, its database is corrupted, or a file cannot be written.
+/// If the target cannot be restored, fails the checks of [`rebuild`](crate::rebuild()), or a file
+/// cannot be written.
 pub async fn export(
     store: &Store,
     target: &Target<'_>,
     work_dir: &Path,
     path: &Path,
+    skip_hash_check: bool,
 ) -> Result<ExportReport> {
     let write_error = |error: io::Error| {
         Error::Rejected(format!(
@@ -42,9 +44,9 @@ pub async fn export(
     };
     let partial = PartialFile::create(path).map_err(write_error)?;
     let mut file = scratch_file(work_dir)?;
-    let base_time = Box::pin(rebuild_in(store, target, &file, "the local copy".as_ref())).await?;
-    let database = local_db::open_checked(&file)?;
-    let storage_version = local_db::storage_version(&database);
+    let RestoreReport { base_time, storage_version, .. } =
+        Box::pin(restore_in(store, target, &file, work_dir, skip_hash_check)).await?;
+    let database = local_db::open(&file)?;
 
     file.rewind()?;
     let mut output = partial.file();

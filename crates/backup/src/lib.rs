@@ -60,7 +60,7 @@ pub use name::TimelineId;
 pub use point::PointSpec;
 pub use prefix::{Action, Counts, Difference, LaterWrites, PrefixOptions, PrefixRestore, Scope};
 pub use prune::{DivergedTimeline, Pruned, Retention, prune};
-pub use rebuild::rebuild;
+pub use rebuild::{rebuild, rebuild_unchecked};
 pub use resolve::{Target, resolve, unix_time_hint};
 pub use revisions::Revisions;
 pub use storage_version::is_newer;

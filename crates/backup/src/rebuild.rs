@@ -13,6 +13,7 @@ use prost::Message;
 use tracing::warn;
 
 use crate::format::Segment;
+use crate::verify::restore_in;
 use crate::{Change, Nanos, Result, Store, Target, base_snapshot};
 
 /// The TTL, in seconds, of a lease that expired or was revoked before the backup process could
@@ -23,11 +24,28 @@ const FILL_PERCENT: f64 = 0.9;
 
 /// Writes the database of a target to a new file, and returns the time of the base that it used.
 /// After an error the caller removes the file.
-pub async fn rebuild(store: &Store, target: &Target<'_>, path: &Path) -> Result<Nanos> {
+///
+/// # Errors
+/// Also if the result may have older users than the target, or contradicts a recorded hash.
+pub async fn rebuild(
+    store: &Store,
+    target: &Target<'_>,
+    path: &Path,
+    skip_hash_check: bool,
+) -> Result<Nanos> {
     let file = platform::create_locked(path)?;
-    let base_time = Box::pin(rebuild_in(store, target, &file, path)).await?;
+    let work_dir = path.parent().unwrap_or(path);
+    let report = Box::pin(restore_in(store, target, &file, work_dir, skip_hash_check)).await?;
     file.sync_all()?;
-    Ok(base_time)
+    Ok(report.base_time)
+}
+
+/// Like [`rebuild`], from any intact base and without a comparison. It is for a caller that checks
+/// the result against a member's own files.
+pub async fn rebuild_unchecked(store: &Store, target: &Target<'_>, path: &Path) -> Result {
+    let file = platform::create_locked(path)?;
+    Box::pin(rebuild_in(store, target, &file, path)).await?;
+    Ok(file.sync_all()?)
 }
 
 /// Rebuilds the database in an open file. `path` is used only in error messages.

@@ -17,7 +17,7 @@ fn advice(arguments: &str) -> String {
 }
 
 /// A revision that the store can restore.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Target<'a> {
     /// The timeline that has the revision.
     pub timeline: &'a Timeline,
@@ -25,6 +25,17 @@ pub struct Target<'a> {
     pub revision: i64,
     /// The bases that lead to it, newest first. There is at least one.
     pub(crate) base_snapshots: Vec<&'a BaseSnapshot>,
+    pub(crate) base_choice: BaseChoice,
+}
+
+/// Who chooses the base of a [`Target`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BaseChoice {
+    /// The user has named it.
+    Named,
+    /// The newest one that was taken before the target, even if it is lost now. Only this one has
+    /// the target's users and roles.
+    Newest(RestorePoint),
 }
 
 impl Target<'_> {
@@ -55,7 +66,25 @@ impl Target<'_> {
                 advice(store.arguments())
             )));
         }
-        Ok(self)
+        Ok(Self { base_choice: BaseChoice::Named, ..self })
+    }
+
+    /// Fails if the base with this time may have older users and roles than the target, unless the
+    /// user has named it.
+    pub(crate) fn check_users_are_current(&self, base_time: Nanos) -> Result {
+        match self.base_choice {
+            BaseChoice::Newest(newest) if newest.first_seen_at != base_time => {
+                Err(Error::Rejected(format!(
+                    "the base of {} cannot be used, and only it has the users and roles of revision {}. An earlier base has \
+                     the same keys, but may bring back deleted users, old passwords and revoked permissions. To take it, \
+                     pass --base {}",
+                    format_time(newest.first_seen_at),
+                    self.revision,
+                    format_time(base_time)
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -90,9 +119,11 @@ pub async fn resolve<'a>(
         }
     };
     // A later base snapshot may have the same revision, but different RBAC state.
-    let is_later = |base_snapshot: &BaseSnapshot| matches!(point_spec, PointSpec::Time(time) if base_snapshot.restore_point.first_seen_at > time);
+    let is_later = |point: &RestorePoint| matches!(point_spec, PointSpec::Time(time) if point.first_seen_at > time);
     let base_snapshots = Vec::from_iter(
-        timeline.bases_for(revision).filter(|base_snapshot| !is_later(base_snapshot)),
+        timeline
+            .bases_for(revision)
+            .filter(|base_snapshot| !is_later(&base_snapshot.restore_point)),
     );
     if base_snapshots.is_empty() {
         let mut lines =
@@ -101,7 +132,11 @@ pub async fn resolve<'a>(
         return Err(Error::Rejected(lines.join("\n")));
     }
     timeline.problems.iter().for_each(|problem| warn!(%problem, "the timeline has lost a piece"));
-    Ok(Target { timeline, revision, base_snapshots })
+    let newest = timeline
+        .known_bases()
+        .filter(|point| point.revision <= revision && !is_later(point))
+        .fold(base_snapshots[0].restore_point, Ord::max);
+    Ok(Target { timeline, revision, base_snapshots, base_choice: BaseChoice::Newest(newest) })
 }
 
 fn latest<'a>(arguments: &str, catalog: &'a Catalog) -> Result<(&'a Timeline, i64)> {

@@ -47,13 +47,7 @@ impl Timeline {
             .revision_ranges
             .iter()
             .any(|revision_range| revision_range.last.revision > self.pruned_revision);
-        let earlier =
-            self.listed_bases.iter().copied().filter(|point| point.revision > self.pruned_revision);
-        let mut expected = BTreeSet::from_iter(self.expected_bases());
-        // In old stores, a timeline that was removed may have left its lists behind.
-        if self.head.is_some() {
-            expected.extend(earlier);
-        }
+        let expected = BTreeSet::from_iter(self.known_bases());
         let absent = expected.difference(&self.snapshots_with_metadata);
         let mut missing =
             Vec::from_iter(absent.map(|point| self.missing(ObjectName::BaseSnapshot(*point))));
@@ -82,6 +76,15 @@ impl Timeline {
             missing.push(self.gap_error(covered_to + 1..=end));
         }
         Ok(missing)
+    }
+
+    /// The bases that were taken and not pruned, whether or not they are intact.
+    pub(crate) fn known_bases(&self) -> impl Iterator<Item = RestorePoint> {
+        // In old stores, a timeline that was removed may have left its lists behind.
+        let is_expected =
+            |point: &RestorePoint| self.head.is_some() && point.revision > self.pruned_revision;
+        let earlier = self.listed_bases.iter().copied().filter(is_expected);
+        self.expected_bases().chain(earlier).chain(self.snapshots_with_metadata.iter().copied())
     }
 
     /// The bases that the head lists, and that no prune may have removed.

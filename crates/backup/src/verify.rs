@@ -13,6 +13,7 @@ use crate::{
     is_newer, local_db,
 };
 use digest_file::DigestFile;
+pub(crate) use restored::restore_in;
 pub use restored::{RestoreReport, verify_restore};
 
 /// The outcome of [`verify`].

@@ -63,7 +63,7 @@ pub(crate) fn check_hash(path: &Path) -> Result<Trailer> {
     }
 }
 
-/// Like [`check_hash`], for commands that must keep etcd's exit code, or work on corrupted files.
+/// Like [`check_hash`], for commands that show or salvage what a corrupted file still has.
 pub(crate) fn warn_if_hash_mismatch(path: &Path) {
     if matches!(Trailer::of(path), Ok(Trailer::Wrong(_))) {
         let message =

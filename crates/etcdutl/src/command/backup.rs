@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backend::Reader;
-use backup::{Catalog, ExportReport, PointSpec, Retention, Store, StoreOptions, Target};
+use backup::{Catalog, ExportReport, PointSpec, Retention, Store, StoreOptions, Target, Timeline};
 use cobra::Input;
 use platform::fs;
 use serde_json::json;
@@ -39,13 +39,14 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     let point_spec = point(input, "at")?;
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
-    let target = session.resolve_with_base(&catalog, point_spec)?;
+    let target = session.resolve_for_restore(&catalog, point_spec)?;
     // From here on, a signal must not terminate the process, or a partial decrypted database would
     // be left behind.
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
+    let skip_hash_check = input.bool("skip-hash-check");
     let base_timestamp = restore.write(|path| {
-        let base_time =
-            session.wait_or_stop(&mut stop, backup::rebuild(&session.store, &target, path))?;
+        let rebuild = backup::rebuild(&session.store, &target, path, skip_hash_check);
+        let base_time = session.wait_or_stop(&mut stop, rebuild)?;
         let database = database::open_unchecked(path, LockTimeout::of(input))?;
         reject_newer_release(&Reader::of_file(database))
             .map_err(|failure| failure.with_commands(export_advice))?;
@@ -58,7 +59,8 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
         return Ok(writeln!(out, "{result}")?);
     }
     writeln!(out, "Restored revision {revision}. Restore the other members with these flags:")?;
-    Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base_timestamp}")?)
+    let skip = if skip_hash_check { " --skip-hash-check" } else { "" };
+    Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base_timestamp}{skip}")?)
 }
 
 pub(crate) fn export(input: &Input, out: Out<'_>) -> Result {
@@ -74,11 +76,12 @@ pub(crate) fn export(input: &Input, out: Out<'_>) -> Result {
     let point_spec = point(input, "at")?;
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
-    let target = session.resolve_with_base(&catalog, point_spec)?;
+    let target = session.resolve_for_restore(&catalog, point_spec)?;
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
     let work_dir = work_dir(input);
-    let ExportReport { base_time, storage_version } = session
-        .wait_or_stop(&mut stop, backup::export(&session.store, &target, &work_dir, path))?;
+    let skip_hash_check = input.bool("skip-hash-check");
+    let export = backup::export(&session.store, &target, &work_dir, path, skip_hash_check);
+    let ExportReport { base_time, storage_version } = session.wait_or_stop(&mut stop, export)?;
     let timeline = target.timeline.id.number;
     let revision = target.revision;
     let base = backup::format_time(base_time);
@@ -166,15 +169,20 @@ impl<'a> Session<'a> {
         if matches!(point, PointSpec::Latest | PointSpec::Now) {
             warn_if_diverged(catalog);
         }
+        self.find_target(catalog, point)
+    }
+
+    fn find_target<'c>(&self, catalog: &'c Catalog, point: PointSpec) -> Result<Target<'c>> {
         // An explicit tolerance also applies to `now`.
         let is_strict = point == PointSpec::Now && self.input.changed("tolerance");
         let point = if is_strict { PointSpec::Time(backup::now()) } else { point };
         self.wait(backup::resolve(&self.store, catalog, point, age(self.input, "tolerance")?))
     }
 
-    /// Like [`Self::resolve`], for a command that has `--base`.
-    fn resolve_with_base<'c>(&self, catalog: &'c Catalog, at: PointSpec) -> Result<Target<'c>> {
-        let target = self.resolve(catalog, at)?;
+    /// Like [`Self::resolve`], for a command whose result replaces a cluster's data.
+    fn resolve_for_restore<'c>(&self, catalog: &'c Catalog, at: PointSpec) -> Result<Target<'c>> {
+        let target = self.find_target(catalog, at)?;
+        check_timeline_is_certain(catalog, &target, at)?;
         if !self.input.changed("base") {
             return Ok(target);
         }
@@ -191,10 +199,13 @@ impl<'a> Session<'a> {
     }
 }
 
+/// The timelines that may have data which the cluster has lost, oldest first.
+fn diverged_timelines(catalog: &Catalog) -> impl Iterator<Item = &Timeline> {
+    catalog.diverged_timelines().filter(|earlier| !earlier.base_snapshots.is_empty())
+}
+
 fn warn_if_diverged(catalog: &Catalog) {
-    for timeline in
-        catalog.diverged_timelines().filter(|earlier| !earlier.base_snapshots.is_empty())
-    {
+    for timeline in diverged_timelines(catalog) {
         let number = timeline.id.number;
         let revision = timeline.end().revision;
         let message = format!(
@@ -203,6 +214,31 @@ fn warn_if_diverged(catalog: &Catalog) {
         );
         log::warn(&message, &[]);
     }
+}
+
+/// Fails if the target may be the state of a cluster that has lost its data. With `--timeline`, the
+/// catalog has no other timeline.
+fn check_timeline_is_certain(catalog: &Catalog, target: &Target<'_>, at: PointSpec) -> Result {
+    let chosen = target.timeline.id.number;
+    let is_doubtful = |earlier: &&Timeline| match at {
+        PointSpec::Latest | PointSpec::Now => true,
+        PointSpec::Time(_) => {
+            earlier.id.number < chosen && target.revision < earlier.end().revision
+        }
+        PointSpec::Revision(_) => false,
+    };
+    let Some(earlier) = diverged_timelines(catalog).filter(is_doubtful).last() else {
+        return Ok(());
+    };
+    let number = earlier.id.number;
+    let message = format!(
+        "timeline {chosen}, at revision {}, does not continue timeline {number}, which ends at revision {}",
+        target.revision,
+        earlier.end().revision
+    );
+    Err(Failure::new(message).with_advice(&format!(
+        "If the cluster has lost its data, pass --timeline {number}. If it was restored on purpose, pass --timeline {chosen}."
+    )))
 }
 
 fn point(input: &Input, flag: &str) -> Result<PointSpec> {

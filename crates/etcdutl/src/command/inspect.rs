@@ -17,7 +17,7 @@ pub(crate) fn status(input: &Input) -> Result {
     let path = file_argument(input, "snapshot status")?;
     let format = Format::of(input)?;
     let file = database::open_for_reading(path, LockTimeout::of(input))?;
-    snapshot_file::warn_if_hash_mismatch(path);
+    snapshot_file::check_hash(path)?;
     let hash = progress::step("hashing the database", || backend::hash(&file, |_, _| false))?;
     let KeyStats { revision, keys } =
         progress::step("counting the keys", || last_revision_and_keys(&file))?;
@@ -73,7 +73,7 @@ pub(crate) fn hash_kv(input: &Input) -> Result {
     let format = Format::of(input)?;
     let path = file_argument(input, "hashkv")?;
     let file = database::open_for_reading(path, LockTimeout::of(input))?;
-    snapshot_file::warn_if_hash_mismatch(path);
+    snapshot_file::check_hash(path)?;
     let (result, _) = progress::step("hashing the history of the keys", || {
         mvcc::Store::read_only(Reader::of_file(file))?.hash_kv(input.int("rev"))
     })?;

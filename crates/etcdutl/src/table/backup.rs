@@ -28,9 +28,9 @@ pub(super) const BACKUP: Command<Action> = Command::parent("backup <subcommand>"
         Flag::switch("dry-run", "Only count what would be removed"),
     ]),
     leaf("restore <store> --at {point} --data-dir {output dir}", One, "Restores a member's data directory to a revision or time", restore)
-        .flags(&[AT, BASE, TIMELINE, TOLERANCE, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, MARK_COMPACTED, SET_ASIDE]),
+        .flags(&[AT, BASE, SKIP_HASH_CHECK, TIMELINE, TOLERANCE, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, MARK_COMPACTED, SET_ASIDE]),
     leaf("export <store> <file> --at {point}", Exactly(2), "Writes a revision or time as a snapshot file, which etcd's own tools restore", export)
-        .flags(&[AT, BASE, TIMELINE, TOLERANCE, WORK_DIR]),
+        .flags(&[AT, BASE, SKIP_HASH_CHECK, TIMELINE, TOLERANCE, WORK_DIR]),
     leaf("repair <store> --data-dir {data dir}", One, "Repairs the corrupted database of a stopped member, keeping its WAL and member ID", repair::run)
         .flags(&[Flag::directory("data-dir", "Path to the member's data directory").required(), WAL_DIR, TIMELINE]),
     leaf("restore-prefix <store> <prefix> (--at {point} | --undo {revision})", Between(2, 2), "Restores missing keys, or undoes a revision, in a running cluster", prefix::run)
@@ -60,6 +60,8 @@ const BASE: Flag = text(
     "base",
     "Use only the base snapshot with this timestamp, so that all members get the same data",
 );
+const SKIP_HASH_CHECK: Flag =
+    Flag::switch("skip-hash-check", "Accept data that contradicts the cluster's recorded hashes");
 const TO: Flag = Flag::new("to", Kind::Text, "latest", "The last revision or time");
 const TIMELINE: Flag = number("timeline", "Use only the timeline with this number");
 const TOLERANCE: Flag = Flag::new(

@@ -259,15 +259,11 @@ fn commands_that_read_a_snapshot_report_a_wrong_hash() {
         [&intact[..], b"\n"].concat(),
     ] {
         test_dir.write("bad.db", &bytes);
-        test_dir.fails_with("verify bad.db", "the hash at the end of bad.db is wrong");
-        for command in [
-            "snapshot status bad.db",
-            "hashkv bad.db",
-            "bbolt check bad.db",
-            "dump-db list-bucket bad.db",
-        ] {
-            assert!(test_dir.succeeds(command).contains("snapshot is wrong"), "{command}");
+        for command in ["verify", "snapshot status", "hashkv", "bbolt check"] {
+            let line = format!("{command} bad.db");
+            test_dir.fails_with(&line, "the hash at the end of bad.db is wrong");
         }
+        assert!(test_dir.succeeds("dump-db list-bucket bad.db").contains("snapshot is wrong"));
     }
     assert!(test_dir.succeeds("bbolt compact bad.db -o copy.db").contains("snapshot is wrong"));
     test_dir.write("bare.db", &intact[..intact.len() - 32]);

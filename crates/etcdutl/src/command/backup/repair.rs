@@ -104,7 +104,10 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<RepairReport> {
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
     let mut rebuild_temp_db = |target: &Target<'_>| {
         let temp_db = TempDatabase::replacing_stale(&member.locked.dir)?;
-        session.wait_or_stop(&mut stop, backup::rebuild(&session.store, target, &temp_db.0))?;
+        session.wait_or_stop(
+            &mut stop,
+            backup::rebuild_unchecked(&session.store, target, &temp_db.0),
+        )?;
         let database = Database::open(&temp_db.0, LockTimeout::of(session.input))?;
         reject_newer_release(&database.backend.reader())?;
         Ok::<_, Failure>((database, temp_db))

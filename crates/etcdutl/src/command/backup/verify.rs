@@ -131,7 +131,14 @@ fn restore(session: &Session<'_>, catalog: &Catalog, at: PointSpec, out: Out<'_>
         return Err(newer_release_failure(revision, &storage_version));
     }
     let base_timestamp = format_time(base_time);
-    let last_compared = matched_hashes.last().map(|hash| hash.revision);
+    let Some(last_compared) = matched_hashes.last().map(|hash| hash.revision) else {
+        let message = format!(
+            "revision {revision} can be restored, but no recorded hash of the cluster covers it, so nothing was compared"
+        );
+        return Err(Failure::new(message).with_advice(
+            "Run the backup process with a --hash-interval above 0, and check a later point.",
+        ));
+    };
     if session.is_json {
         let hashes = Vec::from_iter(matched_hashes.iter().map(|recorded| {
             json!({ "revision": recorded.revision, "compact_revision": recorded.compact_revision, "hash": recorded.hash, "members": recorded.member_count })
@@ -150,19 +157,12 @@ fn restore(session: &Session<'_>, catalog: &Catalog, at: PointSpec, out: Out<'_>
             hash.revision, hash.hash, hash.compact_revision, hash.member_count
         )?;
     }
-    match last_compared {
-        None => writeln!(
+    if last_compared < revision {
+        writeln!(
             out,
-            "No hash of the cluster was recorded for this point, so the data was not compared."
-        )?,
-        Some(last) if last < revision => {
-            writeln!(
-                out,
-                "No hash was recorded for the revisions {} to {revision}, so they were not compared.",
-                last + 1
-            )?;
-        }
-        Some(_) => {}
+            "No hash was recorded for the revisions {} to {revision}, so they were not compared.",
+            last_compared + 1
+        )?;
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     };
     let errors = corruption::find(&file, scope);
     if errors.is_empty() {
-        snapshot_file::warn_if_hash_mismatch(super::source(input)?);
+        snapshot_file::check_hash(super::source(input)?)?;
         return Ok(writeln!(out, "OK")?);
     }
     for error in &errors {

@@ -41,9 +41,13 @@ impl Contents<'_> {
 
     /// Fails with advice if there is a refusal, or any finding.
     pub(super) fn fail_on_findings(&self, input: &Input) -> Result {
-        let Directory { database, refusal, findings, has_only_wal, .. } = self.directory;
+        let Directory { database, refusal, findings, has_only_wal, lacks_wal, .. } = self.directory;
         let has_intact_records = self.record_findings.is_empty();
         let argument = path(&input.args[0]).display();
+        if *lacks_wal {
+            let failure = Failure::new(format!("{argument} has no log"));
+            return Err(failure.with_advice(WAL_ELSEWHERE).with_advice(ADVICE));
+        }
         let is_in_database = |finding: &Finding| matches!(finding, Finding::Received { .. });
         let failure = Failure::new(if refusal.is_some() {
             format!("no member starts on {argument}")

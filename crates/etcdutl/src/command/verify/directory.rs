@@ -28,6 +28,8 @@ pub(super) struct Directory {
     note: Option<&'static str>,
     /// Whether there is a WAL, but the database is missing or empty.
     pub(super) has_only_wal: bool,
+    /// Whether a member would start without data, because there is no WAL.
+    pub(super) lacks_wal: bool,
     _locks: Option<Locked<OsDisk>>,
 }
 
@@ -78,7 +80,10 @@ impl Directory {
         let dir = survey.dir.clone();
         self.has_only_wal = matches!(survey.database, Ok(None)) && !matches!(survey.wal, Ok(None));
         match survey.verdict() {
-            Ok(accepted) if accepted.is_empty() => self.note = Some(first_start_note(&accepted)),
+            Ok(accepted) if accepted.is_empty() => {
+                self.note = Some(first_start_note(&accepted));
+                self.lacks_wal = true;
+            }
             Ok(accepted) => {
                 self.findings =
                     progress::step("checking the log", || check_directory(&dir, &accepted));

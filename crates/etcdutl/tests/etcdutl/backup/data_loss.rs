@@ -26,8 +26,12 @@ fn the_timeline_before_another_history_stays_until_it_is_dropped() {
         assert!(setup.succeeds("prune --keep 0s").contains("Removed all of timeline 2"));
         assert!(setup.succeeds("prune --keep 0s").contains("Timeline 1 stays"));
         assert_eq!(setup.succeeds("get --timeline 1"), "\"k\" \"3\"\n");
-        let log = setup.run("restore --data-dir new").2;
-        assert!(log.contains("ends at revision 3") && log.contains("--timeline 1"), "{log}");
+        for line in ["restore", "restore --at now", "export new.db"] {
+            setup.fails_with(line, "ends at revision 3");
+            setup.fails_with(line, "pass --timeline 1");
+        }
+        setup.succeeds("restore --data-dir old --timeline 1");
+        setup.succeeds("restore --data-dir new --timeline 3");
         setup.fails_with("prune --keep 0s --drop-timeline 3", "nothing was removed");
         let preview = setup.succeeds("prune --keep 0s --drop-timeline 1 --dry-run");
         assert!(preview.contains("Would remove all of timeline 1"), "{preview}");

@@ -51,6 +51,29 @@ fn a_lost_object_is_reported_and_other_points_stay_restorable() {
 }
 
 #[test]
+fn a_base_with_older_users_is_restored_only_if_it_is_named() {
+    let setup = Setup::new();
+    setup.record_two_bases().stop();
+    for (kind, is_removed) in [("part", false), ("part", true), ("base", false), ("base", true)] {
+        let path = setup.object(kind, 3);
+        let intact = fs::read(&path).expect("read");
+        fs::write(&path, &intact[1..]).expect("write");
+        if is_removed {
+            fs::remove_file(&path).expect("remove");
+        }
+        for line in ["restore", "export new.db", "verify --restore"] {
+            setup.fails_with(line, "may bring back deleted users");
+        }
+        let log = setup.run("restore").2;
+        let (_, rest) = log.split_once("pass --base ").expect("a flag");
+        let base = rest.split_whitespace().next().expect("a time");
+        setup.succeeds(&format!("restore --data-dir {kind}-{is_removed} --base {base}"));
+        setup.succeeds(&format!("export {kind}-{is_removed}.db --at 2"));
+        fs::write(&path, intact).expect("write");
+    }
+}
+
+#[test]
 fn the_backup_process_waits_for_a_store_that_is_full_unreachable_or_slow() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);

@@ -30,7 +30,7 @@ fn readers_that_listed_before_a_merge_still_succeed() {
         let time = PointSpec::Time(read[5].committed_by - 1);
         backup::resolve(store, &catalog, time, Duration::MAX).await?;
         let target = backup::resolve(store, &catalog, PointSpec::Latest, Duration::ZERO).await?;
-        backup::rebuild(store, &target, &setup.dir.join("db")).await.map(drop)
+        backup::rebuild(store, &target, &setup.dir.join("db"), false).await.map(drop)
     });
     setup.succeeds("prune --keep 7d --merge-after 0");
     assert!(setup.files("segment").len() <= 3);

@@ -170,7 +170,11 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let backup_process = setup.follow(&intact, "following");
     wait_for("does not have the hash", || setup.run("verify --restore").2);
     backup_process.stop();
-    setup.fails_with("verify --restore", "does not have the hash");
+    for line in ["verify --restore", "restore", "export wrong.db"] {
+        setup.fails_with(line, "does not have the hash");
+    }
+    let flags = setup.succeeds("restore --data-dir wrong --skip-hash-check");
+    assert!(flags.ends_with(" --skip-hash-check\n"), "{flags}");
 
     let balanced = format!("--endpoints {}", balancer(&addresses(&cluster, 3)).0);
     for (store, flags) in [("direct", &all), ("balanced", &balanced)] {
@@ -184,6 +188,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
         .follow(&endpoints_flag(&cluster, 2), "stored a base")
         .wait_for_log("since the timeline has no other");
     setup.fails_with("verify", "was contradicted by members");
+    setup.fails_with("restore", "has data from a damaged member");
 }
 
 /// Starts a backup process that has compared all members. It waits only for a majority of its

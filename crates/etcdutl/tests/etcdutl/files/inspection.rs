@@ -135,8 +135,7 @@ fn a_cleared_branch_leaves_a_valid_database() {
         "{text}"
     );
     // The copy still ends with the hash of the snapshot that it was made from.
-    let text = test_dir.succeeds("bbolt check out");
-    assert!(text.starts_with("OK\n") && text.contains("snapshot is wrong"), "{text}");
+    test_dir.fails_with("bbolt check out", "All rows can be read");
     assert_eq!(test_dir.succeeds("bbolt keys out key"), "");
 }
 

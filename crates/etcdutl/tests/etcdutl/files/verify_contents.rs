@@ -36,6 +36,19 @@ fn a_database_ahead_of_its_wal_is_reported_and_the_advice_helps() {
 }
 
 #[test]
+fn a_directory_without_a_wal_fails_even_if_a_member_would_start_afresh() {
+    let test_dir = TestDir::new("no-log");
+    test_dir.change(DB, |backend| backend.set_consistent_index(0, 0));
+    for part in ["wal", "snap"] {
+        fs::rename(test_dir.0.join("data/member").join(part), test_dir.0.join(part)).expect("move");
+    }
+    fs::create_dir(test_dir.0.join("data/member/snap")).expect("a directory");
+    fs::rename(test_dir.0.join("snap/db"), test_dir.0.join(DB)).expect("move");
+    test_dir.fails_with("verify data", "data has no log");
+    test_dir.succeeds(&format!("verify {DB}"));
+}
+
+#[test]
 fn a_wal_elsewhere_is_checked_only_if_it_is_named() {
     let test_dir = TestDir::new("log-elsewhere");
     assert!(!test_dir.succeeds("verify backup.db").contains("The log"));
