@@ -17,9 +17,8 @@ const ADDED_COMMANDS: [&str; 10] = [
     "usage",
 ];
 
-/// The beginnings of the warnings about words that the official tool ignores silently.
-const ADDED_WARNINGS: [&str; 2] =
-    ["Warning: unknown command ", "Warning: the password has several words"];
+/// The beginning of the warning about words that the official tool ignores silently.
+const ADDED_WARNING: &str = "Warning: the password has several words";
 
 /// The flag that our `make-mirror` adds.
 const MIRROR_FLAG: &str = "--extra-keys";
@@ -36,7 +35,7 @@ pub(super) fn remove(step: &Step, mut output: CommandOutput) -> CommandOutput {
     output.stderr = without_lock_flag(&output.stderr);
     output.stdout = without_lines(&output.stdout, |line| line.contains(MIRROR_FLAG));
     output.stderr = without_lines(&output.stderr, |line| line.contains(MIRROR_FLAG));
-    let is_warning = |line: &str| ADDED_WARNINGS.iter().any(|text| line.starts_with(text));
+    let is_warning = |line: &str| line.starts_with(ADDED_WARNING);
     output.stderr = without_suggestions(&without_list(&without_lines(&output.stderr, is_warning)));
     output
 }
