@@ -41,6 +41,33 @@ fn the_timeline_before_another_history_stays_until_it_is_dropped() {
 }
 
 #[test]
+fn data_that_contradicts_a_recorded_hash_is_restored_only_on_request() {
+    let mut setup = Setup::new();
+    let backup_process = setup.follow("--hash-interval 0", "stored a base");
+    setup.put("k", "wrong");
+    setup.put("last", "");
+    setup.wait_stored(3);
+    backup_process.stop();
+    // The hash comes from a member that differs only in revision 2. The leases lengthen its Raft
+    // log, so that it is not taken for a restored cluster.
+    setup.serve("sound");
+    for _ in 0..10 {
+        setup.call(async |client| client.lease_grant(7777).await);
+    }
+    setup.put("k", "right");
+    setup.put("last", "");
+    let backup_process = setup.follow("", "following");
+    wait_for("does not have the hash", || setup.run("verify --restore").2);
+    backup_process.stop();
+    for line in ["restore", "restore --at 2", "export new.db"] {
+        setup.fails_with(line, "does not have the hash");
+    }
+    setup.succeeds("restore --data-dir before --at 1");
+    let flags = setup.succeeds("restore --data-dir wrong --skip-hash-check");
+    assert!(flags.ends_with(" --skip-hash-check\n"), "{flags}");
+}
+
+#[test]
 fn a_running_backup_process_replaces_what_the_newest_point_has_lost() {
     let setup = Setup::new();
     let (listen, address) = metrics_listener(&setup);

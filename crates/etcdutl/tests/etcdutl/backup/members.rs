@@ -170,11 +170,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let backup_process = setup.follow(&intact, "following");
     wait_for("does not have the hash", || setup.run("verify --restore").2);
     backup_process.stop();
-    for line in ["verify --restore", "restore", "export wrong.db"] {
-        setup.fails_with(line, "does not have the hash");
-    }
-    let flags = setup.succeeds("restore --data-dir wrong --skip-hash-check");
-    assert!(flags.ends_with(" --skip-hash-check\n"), "{flags}");
+    setup.fails_with("verify --restore", "does not have the hash");
 
     let balanced = format!("--endpoints {}", balancer(&addresses(&cluster, 3)).0);
     for (store, flags) in [("direct", &all), ("balanced", &balanced)] {
