@@ -344,7 +344,13 @@ impl World {
                     || &volume::committed(&host.disk) | &host.deployment.volume.lost_to_corruption;
                 unserved = &unserved - &stored_writes.unwrap_or_else(erased);
             }
-            let Some(stored) = stored else { continue };
+            let Some(stored) = stored else {
+                // A corrupted page hides a changed value from this check, but not from clients.
+                if serving.contains(&node) && !host.deployment.volume.corrupted_writes.is_empty() {
+                    invalid_states.insert(node);
+                }
+                continue;
+            };
             if !host.serves() {
                 continue;
             }
