@@ -8,24 +8,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use client::{Compare, Comparison, Put};
+use server::Url;
 use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use testkit::{PATIENCE, eventually_async, listen};
 
 use super::support::{BackupProcess, Setup, wait_for};
 
-/// Starts three members, of which one can have a wrong value and still serve. A fourth voter is
-/// down, so two are no majority, and the WAL has that value, so it does not decide either. The RPCs
-/// of the setup go to the third member.
+/// Starts three members, of which one can have a wrong value and still serve, as with etcd. Their
+/// requests for each other's hashes get lost. The RPCs of the setup go to the third member.
 fn start_cluster(setup: &mut Setup) -> TestCluster {
-    let mut cluster = TestCluster::start(4).expect("a cluster");
-    cluster.stop(3);
-    setup.endpoint = cluster.address(2);
-    setup.call(async |client| {
-        let never = Compare::version("k", Comparison::Less, 0);
-        let txn = client.txn().when(never).then(Put::new("k", "EVIL-VALUE"));
-        eventually_async("a write", async || txn.clone().await.is_ok()).await;
-        Ok(())
+    let cluster = TestCluster::start_with(3, |config| {
+        let address = config.listen_peer_urls[0].to_string().replace("http://", "");
+        let (relay, _) = relay(&[address], b"/members/hashkv");
+        config.advertise_peer_urls = vec![Url::parse(&format!("http://{relay}")).expect("a URL")];
     });
+    let cluster = cluster.expect("a cluster");
+    setup.endpoint = cluster.address(2);
     cluster
 }
 
@@ -71,17 +69,22 @@ fn corrupt(cluster: &mut TestCluster) {
     cluster.restart(0).expect("a restart");
 }
 
-/// Starts a round-robin load balancer for the endpoints. With the switch on, it drops what they
-/// send. A connection that carries the word `SILENCE` drops everything from then on.
+/// Starts a [`relay`] whose connections fall silent at the word `SILENCE`.
 fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
+    relay(endpoints, b"SILENCE")
+}
+
+/// Starts a round-robin load balancer for the endpoints. With the switch on, it drops what they
+/// send. A connection that carries the `word` drops everything from then on.
+fn relay(endpoints: &[String], word: &'static [u8]) -> (String, Arc<AtomicBool>) {
     let mut endpoints = endpoints.to_vec();
     let freeze_flag = Arc::new(AtomicBool::new(false));
     let switch = Arc::clone(&freeze_flag);
-    let forward = |mut from: TcpStream, mut to: TcpStream, is_frozen: Arc<AtomicBool>| {
+    let forward = move |mut from: TcpStream, mut to: TcpStream, is_frozen: Arc<AtomicBool>| {
         let mut buffer = [0; 4096];
         let mut is_unresponsive = false;
         while let Ok(length @ 1..) = from.read(&mut buffer) {
-            is_unresponsive |= buffer[..length].windows(7).any(|text| text == b"SILENCE");
+            is_unresponsive |= buffer[..length].windows(word.len()).any(|text| text == word);
             if !is_unresponsive && !is_frozen.load(Ordering::Relaxed) {
                 to.write_all(&buffer[..length])?;
             }
