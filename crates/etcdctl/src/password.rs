@@ -45,6 +45,16 @@ pub(crate) fn check_new(password: &str) -> Result<(), Exit> {
     Ok(())
 }
 
+/// Rejects an empty password where it would lock somebody out, since no member accepts it.
+pub(crate) fn require(password: &str) -> Result<(), Exit> {
+    if password.is_empty() {
+        return Err(Exit::arguments(
+            "the password is empty, so nobody could log in with it; check where it comes from",
+        ));
+    }
+    Ok(())
+}
+
 /// Warns if the password is empty, or has characters that its owner cannot see or type.
 pub(crate) fn check(password: &str) {
     let is_invisible = |c: char| {

@@ -32,6 +32,9 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     };
     if let Some(password) = &password {
         password::check_new(password)?;
+        if user == "root" {
+            password::require(password)?;
+        }
         password::check(password);
     }
     let client = session.client()?;
@@ -99,6 +102,7 @@ pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
     let user = only_argument(session, "user passwd command requires user name as its argument")?;
     let password = read_new_password(session, &user)?;
     password::check_new(&password)?;
+    password::require(&password)?;
     password::check(&password);
     let client = session.client()?;
     let call = client.user_change_password(user, password);

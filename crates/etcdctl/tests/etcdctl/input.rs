@@ -49,6 +49,14 @@ fn a_doubtful_password_is_kept_with_a_warning_that_does_not_show_it() {
 }
 
 #[test]
+fn an_empty_password_locks_nobody_out() {
+    for command in ["add root", "add root:", "passwd root", "passwd ann"] {
+        let line = format!("user {command} --interactive=false");
+        assert_ends(&run(NO_MEMBER, &[], &line, b"\n"), 128, "the password is empty");
+    }
+}
+
+#[test]
 fn a_password_is_not_stored_in_part() {
     let long = vec![b'a'; 1 << 16];
     for (input, cause) in [
