@@ -153,7 +153,7 @@ fn launch_advice(error: &LaunchError, words: &MemberWords) -> String {
             "give each of the --listen-*-urls its own port at an address that `ip address` shows, or a Unix socket in a directory that exists"
         }
         E::Tls(_) => {
-            "check that this user can read the certificates and keys, and inspect them with `openssl x509 -noout -text -in FILE`. `etcd check-config FLAGS` checks the result without starting"
+            "https client URLs need both --cert-file and --key-file, and https peer URLs both --peer-cert-file and --peer-key-file. Check that this user can read those files, and those of --trusted-ca-file and --peer-trusted-ca-file, and inspect them with `openssl x509 -noout -text -in FILE`. `etcd check-config FLAGS` checks the result without starting"
         }
         E::Unenforced(_) => CORRECT_SETTING,
         E::Login(_) => {

@@ -17,7 +17,7 @@ pub enum MemberNotice {
 
 fn rejoin_advice(MemberWords { peer_urls, name, id, .. }: &MemberWords) -> String {
     format!(
-        "to bring this member back, run `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote {id}` unless it is a standby"
+        "to bring this member back, run `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote {id}` unless it is a standby. If it has been added again already, only empty its data directory once more, and start it with --initial-cluster-state=existing"
     )
 }
 
