@@ -102,7 +102,8 @@ restore:
   timeline: 0
   # For an encrypted backup: a secret with age private keys, under the name key.txt.
   identitySecret: ""
-  # Bumps the revision by this much and marks it as compacted, so that clients invalidate their caches.
+  # The restore bumps the revision by this much and marks it as compacted, so that clients invalidate their caches; 0 for a
+  # billion. To keep the history instead, put --bump-revision=0 into extraArgs.
   bumpRevision: 0
   extraArgs: []
 

@@ -73,7 +73,6 @@ spec:
             {{- end }}
             {{- with $restore.bumpRevision }}
             - --bump-revision={{ toJson . }}
-            - --mark-compacted
             {{- end }}
             {{- if $restore.survivor }}
             - --skip-hash-check

@@ -88,7 +88,7 @@ etcd_goes_on() {
 # restore_with ETCDUTL SNAPSHOT
 restore_with() {
     rm -rf data1
-    "$1" snapshot restore "$2" --name n1 --data-dir data1 --initial-cluster "$cluster" --initial-advertise-peer-urls "$(peer_url 1)"
+    "$1" snapshot restore "$2" --bump-revision=0 --name n1 --data-dir data1 --initial-cluster "$cluster" --initial-advertise-peer-urls "$(peer_url 1)"
 }
 
 # check_each_way CLUSTER_VERSION

@@ -1,6 +1,6 @@
-//! Raises the revision of a database that was restored from a backup.
+//! Raises the revision of a database that may lack writes, after a restore or a forced start.
 //!
-//! Clients may have seen later revisions than the backup has. After a bump, revisions do not
+//! Clients may have seen later revisions than the database has. After a bump, revisions do not
 //! decrease for them, and their watches fail as compacted, so they read the keys again.
 
 use backend::{Backend, Bucket};
@@ -10,6 +10,8 @@ use crate::compact::{read_compact_rev, write_compact_rev};
 use crate::store::REVISION_MAX;
 use crate::{Error, Rev, SCHEDULED_COMPACT_KEY, hash};
 
+/// The default amount of a bump. A cluster with 1,000 writes per second needs eleven days for it.
+pub const DEFAULT_BUMP: i64 = 1_000_000_000;
 /// The highest revision that a bump may set. It leaves headroom for all later writes.
 pub const BUMPED_REVISION_MAX: i64 = REVISION_MAX / 2;
 

@@ -35,7 +35,9 @@ mod view;
 pub mod watch;
 
 pub use backend::Record;
-pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_compact_revision, stored_revision};
+pub use bump::{
+    BUMPED_REVISION_MAX, DEFAULT_BUMP, bump_revision, stored_compact_revision, stored_revision,
+};
 pub use compact::{CompactionProgress, FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY};
 pub use corrupted_page::describe_corrupted_page;
 pub use deletion::Deletion;

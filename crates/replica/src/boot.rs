@@ -6,14 +6,14 @@
 //! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a
 //!    [`FirstStart`] for [`Opened::begin`].
 //! 4. The caller restores apply and Raft from what is [`Loaded`].
-//! 5. It turns the [`Storage`] into [`Writers`], and then writes what is [`Forced`]. Last, it
-//!    records the [`ForceFlag`].
+//! 5. It turns the [`Storage`] into [`Writers`]. Last, it records the [`ForceFlag`].
 //!
 //! Files change only in the last step, so a member that refuses to start leaves them as they were.
-//! The exceptions are a first start, a database that must catch up with the newest snapshot, and a
-//! WAL that must catch up with the database. Between the steps the server logs, and queries other
-//! members.
+//! The exceptions are a first start, a [`Forced`] start, a database that must catch up with the
+//! newest snapshot, and a WAL that must catch up with the database. Between the steps the server
+//! logs, and queries other members.
 
+mod bump;
 mod error;
 mod first_start;
 mod force;
@@ -33,6 +33,7 @@ use cluster::Cluster;
 use platform::Disk;
 use raft::ConfState;
 
+pub(crate) use self::bump::marker_of;
 pub use self::error::Error;
 pub use self::first_start::FirstStart;
 pub use self::force::{ForceError, Forced};
@@ -66,8 +67,7 @@ pub struct Loaded<D: Disk> {
     pub conf_state: ConfState,
     /// The index of the newest snapshot that is recorded in the WAL.
     pub snapshot_index: u64,
-    /// The changes of `--force-new-cluster`, which are written to the WAL once all other startup
-    /// checks have passed.
+    /// What `--force-new-cluster` has done.
     pub forced: Option<Forced>,
     /// The other members that the flags or the running cluster name, with their peer URLs.
     pub peers: Vec<(u64, Vec<String>)>,

@@ -22,6 +22,7 @@ use wal::{Lookup, Replay, SnapshotRecord};
 use self::writes::Overlap;
 pub use self::writes::has_last_write;
 pub(crate) use self::writes::puts;
+use crate::boot::marker_of;
 use crate::data_dir::DataDir;
 use crate::founding;
 use crate::origin::Origin;
@@ -346,6 +347,10 @@ impl Database {
         };
         let later_entries = applied_entries.split_off(entries_up_to(&applied_entries, index).len());
         let Some(last) = applied_entries.last() else { return Ok(StaleDatabase::Unproven) };
+        // No entry has the bump of a forced start.
+        if later_entries.iter().any(|entry| marker_of(entry).is_some()) {
+            return Ok(StaleDatabase::Gap);
+        }
         if !self.members_lead_to(newest, &later_entries) {
             return Ok(if self.has_exact_members {
                 StaleDatabase::Foreign(Mismatch::Members)

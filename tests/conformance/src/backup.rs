@@ -156,6 +156,7 @@ impl Fixture<'_> {
         let dir = self.dir.join("restored");
         let mut restore = self.backup("restore");
         restore
+            .arg("--bump-revision=0")
             .args(["--tolerance", "0", "--at", &observation.time.to_string(), "--data-dir"])
             .arg(&dir);
         let output = process::run(&mut restore, b"", TIMEOUT)?;

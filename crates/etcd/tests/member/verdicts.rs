@@ -56,7 +56,9 @@ fn change_record(data: &Path, bucket: &[u8], key: &[u8], value: &[u8]) {
 fn restore_database(data: &Path) {
     let restored = data.with_extension("restored");
     let mut restore = Command::new(program("etcdutl"));
-    restore.args(["snapshot", "restore", "--skip-hash-check"]).arg(data.join(DB));
+    restore
+        .args(["snapshot", "restore", "--skip-hash-check", "--bump-revision=0"])
+        .arg(data.join(DB));
     run(restore.arg("--data-dir").arg(&restored));
     fs::rename(restored.join(DB), data.join(DB)).expect("moved");
 }

@@ -1,9 +1,9 @@
 //! The command `snapshot restore`: makes the data directory of one member of a new cluster from a
 //! backup.
 //!
-//! The database keeps its keys, leases and users, and gets new members. The new WAL has one entry
-//! for each member, and a snapshot after them, so all members that are restored from one backup
-//! start in the same state.
+//! The database keeps its keys, leases and users, and gets new members and a bumped revision. The
+//! new WAL has one entry for each member, and a snapshot after them, so all members that are
+//! restored from one backup start in the same state.
 
 mod destination;
 mod set_aside;
@@ -59,9 +59,13 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) fn of(input: &Input) -> Result<Self> {
+        // DIFF(etcd): the upstream tool bumps only on request, and needs both flags for that.
         let revision_bump = input.uint("bump-revision");
-        if (revision_bump > 0) != input.bool("mark-compacted") {
-            return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
+        if input.changed("mark-compacted") && (revision_bump > 0) != input.bool("mark-compacted") {
+            return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0")
+                .with_advice(
+                    "Omit --mark-compacted. To keep the history, pass --bump-revision=0.",
+                ));
         }
         let cluster = new_cluster(input)?;
         let destination = Destination::of(input)?;

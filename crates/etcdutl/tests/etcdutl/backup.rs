@@ -48,7 +48,7 @@ fn a_restore_has_the_hash_and_the_leases_of_the_cluster() {
     backup_process.stop();
 
     let expected = setup.hash(7);
-    setup.succeeds("restore --at 7 --data-dir new");
+    setup.succeeds("restore --at 7 --data-dir new --bump-revision=0");
     setup.serve("new");
     assert_eq!(setup.hash(0), expected);
     let lease = setup.call(async |client| client.lease_time_to_live(lease, true).await);
@@ -151,7 +151,7 @@ fn a_compaction_that_overtakes_the_backup_process_starts_a_timeline() {
 fn a_restored_cluster_starts_a_timeline_even_with_the_same_id() {
     let mut setup = Setup::new();
     setup.back_up("", 2..=3);
-    setup.succeeds("restore --at 2 --data-dir diverged");
+    setup.succeeds("restore --at 2 --data-dir diverged --bump-revision=0");
     setup.serve("diverged");
     setup.put("k", "other");
     let backup_process = setup.follow("", "revision 3 differs");

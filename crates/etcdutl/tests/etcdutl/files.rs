@@ -56,7 +56,7 @@ impl TestDir {
         });
         let database = test_dir.read("backup.db");
         test_dir.write("backup.db", &[&database[..], &Sha256::digest(&database)].concat());
-        test_dir.succeeds("snapshot restore backup.db --data-dir data");
+        test_dir.succeeds("snapshot restore backup.db --data-dir data --bump-revision=0");
         test_dir
     }
 
@@ -179,7 +179,7 @@ fn the_code_for_windows_restores_and_defragments_the_same_data() {
         let output = output_of(test_dir.command(line).env("QUORATE_PORTABLE", "1"));
         (output.code == 0, String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    assert!(run("snapshot restore backup.db --data-dir new").0);
+    assert!(run("snapshot restore backup.db --data-dir new --bump-revision=0").0);
     let file = "new/member/snap/db";
     let snap = test_dir.0.join("new/member/snap");
     let inode = || fs::metadata(test_dir.0.join(file)).expect("the database").ino();
@@ -335,6 +335,29 @@ fn a_failed_restore_can_be_repeated() {
     );
     test_dir.fails_with(&format!("{restore} --wal-dir backup.db/log"), "mkdir");
     test_dir.succeeds(restore);
+}
+
+#[test]
+fn a_restore_bumps_and_compacts_unless_it_is_told_to_keep_the_history() {
+    let test_dir = TestDir::new("default-bump");
+    let bumped = format!(", {0}, {0}", 101 + mvcc::DEFAULT_BUMP);
+    for (number, (flags, revisions)) in [
+        ("", bumped.as_str()),
+        (" --mark-compacted", &bumped),
+        (" --bump-revision 9", ", 110, 110"),
+        (" --bump-revision=0", ", 101, -1"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        test_dir.succeeds(&format!("snapshot restore backup.db --data-dir {number}{flags}"));
+        let hash = test_dir.succeeds(&format!("hashkv {number}/member/snap/db"));
+        assert!(hash.contains(revisions), "{flags}: {hash}");
+    }
+    for flags in ["--mark-compacted=false", "--bump-revision=0 --mark-compacted"] {
+        let line = format!("snapshot restore backup.db --data-dir new {flags}");
+        test_dir.fails_with(&line, "Omit --mark-compacted");
+    }
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl<D: Disk> Opened<D> {
         // Members are added by the entries of the log, here as always.
         let mut cluster = Cluster::from_members(ids.cluster_id, []);
         cluster.set_ids(ids.node_id, ids.cluster_id);
-        cluster.set_max_learners(self.max_learners);
+        cluster.set_max_learners(self.options.max_learners);
         Ok(Loaded {
             member_id: ids.node_id,
             cluster,

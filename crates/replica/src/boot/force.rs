@@ -6,6 +6,9 @@
 //!
 //! DIFF(etcd): etcd drops the entries after the commit index.
 //!
+//! Unless the member was the only voter, it may lack acknowledged writes, so its revision is
+//! [bumped](super::bump).
+//!
 //! The start is rejected if the member would then be a learner, or removed, because the new cluster
 //! would have no voter. A member that its own data does not list yet adds itself.
 //!
@@ -19,6 +22,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::bump;
 use super::state::State;
 use bytes::Bytes;
 use cluster::{Cluster, Member};
@@ -68,65 +72,57 @@ pub enum ForceError {
     NoData,
 }
 
-/// What must be written to the WAL before the member may run as a single-member cluster.
+/// What a forced start has done.
 #[derive(Debug)]
 pub struct Forced {
+    /// The index of the last entry, up to which the new WAL is committed.
+    pub commit: u64,
+    /// How many entries are kept although the files did not show them as committed.
+    pub uncommitted: u64,
+    /// Whether the revision was bumped, because the member was not the only voter.
+    pub is_bumped: bool,
+    /// The databases that the member had received from its leader, but not installed.
+    pub unused_databases: Vec<PathBuf>,
+}
+
+/// What must be written to the WAL before the member may run as a single-member cluster.
+#[derive(Debug)]
+pub(super) struct Changes {
     hard_state: HardState,
     entries: Vec<Entry>,
-    /// Whether the first of `entries` replaces one that the WAL has.
-    replaces_entries: bool,
     /// Whether the member is not listed in its own data.
     pub(super) adds_member: bool,
     uncommitted: u64,
+    is_bumped: bool,
 }
 
-impl Forced {
-    /// The index of the last entry, up to which the new WAL is committed.
-    #[must_use]
-    pub fn commit(&self) -> u64 {
-        self.hard_state.commit
-    }
-
-    /// How many entries are kept although the files did not show them as committed.
-    #[must_use]
-    pub fn uncommitted(&self) -> u64 {
-        self.uncommitted
-    }
-
-    /// Writes the changes to the WAL. Must be called after all other startup checks, because
-    /// afterwards the member can't return to the old cluster. Returns the paths of the databases
-    /// that the member had received from its leader, but not installed.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn write<D: Disk>(
-        &self,
+impl Changes {
+    /// Writes the changes to the WAL. Afterwards the member cannot return to the old cluster.
+    pub(super) fn write<D: Disk>(
+        self,
         wal: &mut Wal<D>,
         snapshotter: &Snapshotter<D>,
-    ) -> Result<Vec<PathBuf>, wal::Error> {
+    ) -> Result<Forced, wal::Error> {
+        let Self { hard_state, entries, uncommitted, is_bumped, .. } = self;
         // A record without its files could not be opened, so the records go first.
         wal.remove_uncommitted_snapshots()?;
         let unused_databases = snapshotter.set_aside_after(wal.snapshot_index())?;
-        if self.replaces_entries {
-            // Replacing an entry drops all later ones, so a torn write would lose them.
-            wal.save_atomically(&self.hard_state, &self.entries)?;
-        } else {
-            wal.save(&self.hard_state, &self.entries, true)?;
-        }
-        Ok(unused_databases)
+        // A torn write could keep the removals without the marker. And replacing an entry drops
+        // all later ones, so it could lose those.
+        wal.save_atomically(&hard_state, &entries)?;
+        Ok(Forced { commit: hard_state.commit, uncommitted, is_bumped, unused_databases })
     }
 }
 
 /// Commits all entries, and further ones that remove the other members. Only `state` changes here,
 /// not the WAL.
-pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError> {
+pub(super) fn force_new_cluster(state: &mut State) -> Result<Changes, ForceError> {
     let State { cluster, hard_state, snapshot, entries, applied, .. } = state;
     let commit = hard_state.commit.max(*applied);
     if known_bug!("force-drops-wal-tail") {
         entries.retain(|entry| entry.index <= commit);
     }
     let first_changed = cancel_removal(cluster.local_id(), entries, commit);
-    let replaces_entries = first_changed < entries.len();
     let members = members_after(cluster, entries.iter().filter(|entry| entry.index > *applied))?;
     let last = entries.last().map_or(*snapshot, Entry::id);
     // A torn write can keep the entries of a new term without the hard state that follows them.
@@ -140,14 +136,19 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
         entry_type: EntryType::ConfChange,
         data: change.encode_to_vec().into(),
     };
-    let conf_changes = single_member_changes(&members, cluster.local_id())?;
+    let mut conf_changes = single_member_changes(&members, cluster.local_id())?;
+    let voters = members.values().filter(|member| !member.is_learner).map(|member| member.id);
+    let is_bumped = !voters.eq([cluster.local_id()]);
+    if is_bumped {
+        conf_changes.push(bump::marker(cluster.local_id()));
+    }
     let new_commit = last.index + conf_changes.len() as u64;
     entries.extend(conf_changes.into_iter().zip(last.index + 1..).map(as_entry));
     hard_state.commit = new_commit;
-    Ok(Forced {
+    Ok(Changes {
         hard_state: *hard_state,
         entries: entries[first_changed..].to_vec(),
-        replaces_entries,
+        is_bumped,
         adds_member: !members.contains_key(&cluster.local_id()),
         uncommitted: last.index - commit,
     })

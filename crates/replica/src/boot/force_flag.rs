@@ -47,8 +47,8 @@ impl ForceFlag {
     }
 
     /// Records the flag for the next start, also if there was no data to force. Must be called
-    /// after [`Forced::write`](super::Forced::write), and before the member runs. After a crash in
-    /// between, the member is still alone, so forcing it again changes nothing.
+    /// after [`Opened::resume`](super::Opened::resume), and before the member runs. After a crash
+    /// in between, the member is still alone, so forcing it again changes nothing.
     ///
     /// # Errors
     /// If the disk fails. The member must not run then.

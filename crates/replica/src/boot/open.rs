@@ -27,7 +27,7 @@ pub struct Opened<D: Disk> {
     /// The IDs in the WAL, if there is one.
     pub logged_ids: Option<Metadata>,
     pub(super) beginning: Beginning,
-    pub(super) max_learners: usize,
+    pub(super) options: Options,
 }
 
 impl<D: Disk> Prepared<D> {
@@ -59,7 +59,7 @@ impl<D: Disk> Prepared<D> {
             },
             logged_ids: None,
             beginning: Beginning::Unknown,
-            max_learners: options.max_learners,
+            options: options.clone(),
         };
         let Some(Continuation { wal, database, catch_up, has_outrun_wal }) = continuation else {
             return Ok((opened, None));

@@ -5,7 +5,7 @@ use cluster::{Cluster, Version};
 use platform::Disk;
 use raft::Entry;
 
-use super::{Error, ForceFlag, Loaded, Opened, Start, State, force, other_peers};
+use super::{Error, ForceFlag, Loaded, Opened, Start, State, bump, force, other_peers};
 use crate::Boot;
 use crate::data_dir::StateFile;
 
@@ -21,10 +21,21 @@ impl<D: Disk> Opened<D> {
             let path = self.storage.dir.state_path(StateFile::Forced);
             Error::Folder { operation: "open", path, source }
         })? == ForceFlag::New;
-        let forced = if is_forced { Some(force::force_new_cluster(&mut state)?) } else { None };
-        let State { mut cluster, hard_state, snapshot, entries, applied, .. } = state;
-        cluster.set_max_learners(self.max_learners);
-        sync_storage_version(&cluster, &mut self.backend)?;
+        let changes = if is_forced { Some(force::force_new_cluster(&mut state)?) } else { None };
+        state.cluster.set_max_learners(self.options.max_learners);
+        sync_storage_version(&state.cluster, &mut self.backend)?;
+        let marker = bump::pending_marker(&state);
+        if is_forced || marker.is_some() {
+            // A member that cannot start on its database must be able to return to its cluster.
+            apply::check_database(self.storage.committer.view())?;
+            self.storage.remove_orphans()?;
+            self.storage = self.storage.open_log()?;
+        }
+        let forced = changes.map(|changes| self.storage.force(changes)).transpose()?;
+        if let Some(marker) = marker {
+            self = self.bump(&mut state, marker)?;
+        }
+        let State { cluster, hard_state, snapshot, entries, applied, .. } = state;
         // etcd 3.4 does not store this term. A snapshot takes it from the database, and with a
         // wrong one its receiver would reject all later appends.
         let mut entry_ids = entries.iter().map(Entry::id).chain([snapshot]);

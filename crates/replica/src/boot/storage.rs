@@ -5,6 +5,7 @@ use known_bugs::known_bug;
 use platform::Disk;
 use wal::{Metadata, Reading, Wal};
 
+use super::force::{Changes, Forced};
 use crate::data_dir::{DataDir, StateFile};
 use crate::survey::Refusal;
 use crate::{LogWriter, Persist};
@@ -81,6 +82,12 @@ impl<D: Disk> Storage<D> {
             self.log = Log::Open { wal, is_repaired: replay.is_repaired };
         }
         Ok(self)
+    }
+
+    /// Writes the changes of a forced start to the WAL, which must be open.
+    pub(super) fn force(&mut self, changes: Changes) -> Result<Forced, wal::Error> {
+        let Log::Open { wal, .. } = &mut self.log else { unreachable!("the WAL is open") };
+        changes.write(wal, &self.dir.snapshotter())
     }
 
     /// Writes to the WAL, which must be open.

@@ -3,9 +3,11 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use api::etcdserverpb::{InternalRaftRequest, PutRequest};
 use backend::{Backend, Committer};
 use cluster::{Cluster, Correction, Member, Version, save_conf_state, save_storage_version};
 use platform::{Disk, Fault, File, MemDisk, Open, Operation, Survival};
+use prost::Message as _;
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Snapshot,
     SnapshotMetadata,
@@ -233,6 +235,29 @@ fn survivor(members: &[Member], change: Option<ConfChangeType>, commit: u64) -> 
     fixture.stop()
 }
 
+/// All entries of the WAL, also those that a snapshot covers.
+fn logged_entries(disk: &MemDisk) -> Vec<Entry> {
+    let read = wal::open_for_read(disk, Path::new(WAL_DIR), &SnapshotRecord::default());
+    read.expect("a log").entries
+}
+
+/// The membership changes among these entries, except for the marker of a bump.
+fn changes_in(entries: &[Entry]) -> Vec<(u64, ConfChangeType, u64)> {
+    let changes = entries.iter().filter(|entry| entry.entry_type == EntryType::ConfChange);
+    let changes = changes.map(|entry| {
+        let change = ConfChange::decode(entry.data.clone()).expect("a change");
+        (entry.index, change.change_type, change.node_id)
+    });
+    changes.filter(|(.., id)| *id != raft::NONE).collect()
+}
+
+/// The revision and the compact revision of the database.
+fn revisions(loaded: &Loaded<MemDisk>) -> (i64, Option<i64>) {
+    let reader = loaded.backend.reader();
+    let compacted = mvcc::stored_compact_revision(&reader).expect("readable");
+    (mvcc::stored_revision(&reader).expect("readable"), compacted)
+}
+
 #[test]
 fn a_forced_start_leaves_only_its_member() {
     use ConfChangeType::{AddNode, RemoveNode};
@@ -246,13 +271,9 @@ fn a_forced_start_leaves_only_its_member() {
     ] {
         let disk = survivor(&members, change, 2);
         let loaded = restart(&disk, &Start::Forced).expect("a member");
-        let Boot::Restart { entries, .. } = loaded.boot else { panic!("begins") };
-        assert_eq!(loaded.forced.expect("changes").commit(), entries.len() as u64);
-        let changes = entries[3..].iter().map(|entry| {
-            let change = ConfChange::decode(entry.data.clone()).expect("a change");
-            (entry.index, change.change_type, change.node_id)
-        });
-        assert_eq!(changes.collect::<Vec<_>>(), expected);
+        let entries = logged_entries(&disk);
+        assert_eq!(loaded.forced.expect("changes").commit, entries.len() as u64);
+        assert_eq!(changes_in(&entries[3..]), expected);
     }
 }
 
@@ -279,64 +300,96 @@ fn a_forced_start_keeps_every_write_of_the_wal() {
         fixture.entries(&logged, 1);
         let disk = fixture.stop();
         let loaded = restart(&disk, &Start::Forced).expect("a member");
-        let forced = loaded.forced.expect("changes");
-        assert_eq!(forced.uncommitted(), 3);
-        let mut writer = loaded.storage.into_writers().expect("no fault").log;
-        forced.write(&mut writer.log, &writer.snapshotter).expect("no fault");
+        assert_eq!(loaded.forced.expect("changes").uncommitted, 3);
 
         let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
         let again = restart(&crashed, &Start::Ordinary).expect("a member");
-        let Boot::Restart { entries, hard_state, .. } = again.boot else { panic!("begins") };
+        let Boot::Restart { hard_state, .. } = again.boot else { panic!("begins") };
+        let entries = logged_entries(&crashed);
         assert_eq!([&entries[1], &entries[3]], [&logged[1], &logged[3]]);
         let committed = EntryId { term: hard_state.term, index: hard_state.commit };
         assert_eq!(committed, EntryId { term: 2, index: entries.len() as u64 });
-        let changes = entries.into_iter().filter(|entry| entry.entry_type == EntryType::ConfChange);
-        let changes = changes.map(|entry| ConfChange::decode(entry.data).expect("a change"));
-        let removals = changes.filter(|change| change.change_type == RemoveNode);
-        assert_eq!(removals.map(|item| item.node_id).collect::<Vec<_>>(), removed);
+        let removals = changes_in(&entries).into_iter().filter(|change| change.1 == RemoveNode);
+        assert_eq!(removals.map(|(.., id)| id).collect::<Vec<_>>(), removed);
+    }
+}
+
+/// An entry that is a put, which gets the revision 2 in an empty database.
+fn put_entry(index: u64) -> Entry {
+    let put = PutRequest { key: "k".into(), value: vec![7; 2000].into(), ..PutRequest::default() };
+    let request = InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() };
+    Entry { data: request.encode_to_vec().into(), ..entry(index, None) }
+}
+
+const BUMPED: (i64, Option<i64>) = (2 + mvcc::DEFAULT_BUMP, Some(2 + mvcc::DEFAULT_BUMP));
+
+#[test]
+fn a_forced_start_bumps_the_revision_unless_its_member_was_the_only_voter() {
+    for (other, is_bumped) in [(None, false), (Some(learner(2)), false), (Some(member(2)), true)] {
+        let members = Vec::from_iter([member(LOCAL)].into_iter().chain(other));
+        let mut fixture = Fixture::new(&members, 1);
+        fixture.entries(&[entry(1, None), put_entry(2)], 1);
+        let loaded = restart(&fixture.stop(), &Start::Forced).expect("a member");
+        assert_eq!(revisions(&loaded), if is_bumped { BUMPED } else { (0, None) });
+        // A member that joins must get a snapshot, because no entry has the bump.
+        let Boot::Restart { entries, .. } = loaded.boot else { panic!("begins") };
+        assert_eq!(entries.is_empty(), is_bumped);
     }
 }
 
 #[test]
-fn a_power_failure_during_a_forced_start_loses_no_write() {
+fn a_power_failure_during_a_forced_start_loses_no_write_and_bumps_once() {
     let change_type = ConfChangeType::RemoveNode;
     let removal = ConfChange { change_type, node_id: LOCAL, ..ConfChange::default() };
-    let write = Entry { data: vec![7; 2000].into(), ..entry(3, None) };
-    let force = |disk: &MemDisk| restart(disk, &Start::Forced).expect("a member");
     for change in [None, Some(removal)] {
         for after in 0.. {
             let mut fixture = Fixture::new(&[member(LOCAL), member(2)], 1);
-            fixture.entries(&[entry(1, None), entry(2, change.clone()), write.clone()], 1);
+            fixture.entries(&[entry(1, None), entry(2, change.clone()), put_entry(3)], 1);
             let disk = fixture.stop();
-            let loaded = force(&disk);
-            let mut writer = loaded.storage.into_writers().expect("no fault").log;
             disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
-            let written =
-                loaded.forced.expect("changes").write(&mut writer.log, &writer.snapshotter);
-            for seed in 0..32 {
+            let is_finished = restart(&disk, &Start::Forced).is_ok();
+            for seed in 0..8 {
                 let mut state = seed;
                 let crashed = disk.crashed_with(Survival::Some, |bound| {
                     state = crc32c::crc32c_append(state, b"next");
                     u64::from(state) % bound
                 });
-                let Boot::Restart { entries, .. } = force(&crashed).boot else { panic!("begins") };
-                assert!(entries.contains(&write), "after {after} operations, with seed {seed}");
+                // Without the flag, the member is either in its former cluster, or bumped.
+                if seed % 2 == 0 {
+                    let has_left = logged_entries(&crashed).len() > 3;
+                    let loaded = restart(&crashed, &Start::Ordinary).expect("a member");
+                    let expected = if has_left { BUMPED } else { (0, None) };
+                    assert_eq!(revisions(&loaded), expected, "{after}, with seed {seed}");
+                }
+                let loaded = restart(&crashed, &Start::Forced).expect("a member");
+                assert_eq!(revisions(&loaded), BUMPED, "{after}, with seed {seed}");
+                assert_eq!(loaded.conf_state.voters, [LOCAL]);
             }
-            if written.is_ok() {
+            if is_finished {
                 break;
             }
         }
     }
 }
 
+#[test]
+fn a_database_from_before_a_bump_is_not_replayed() {
+    let mut fixture = Fixture::new(&[member(LOCAL), member(2)], 1);
+    fixture.entries(&[entry(1, None), put_entry(2)], 1);
+    let disk = fixture.stop();
+    let (_, old) = contents(&disk).into_iter().find(|(path, _)| path == Path::new(DB)).expect("db");
+    drop(restart(&disk, &Start::Forced).expect("a member"));
+    let file = disk.open(Path::new(DB), Open::Truncate(0o600)).expect("a file");
+    file.write_all_at(&old, 0).expect("written");
+    let refusal = restart(&disk, &Start::Ordinary).expect_err("a refusal").to_string();
+    assert!(refusal.contains("the WAL lacks entries in between"), "{refusal}");
+}
+
 /// Takes the steps of a start up to where the member runs. Returns whether it was forced.
 fn start_with_flag(disk: &MemDisk, is_set: bool) -> Option<bool> {
     let flag = ForceFlag::read(&files(disk), is_set).ok()?;
     let loaded = restart(disk, &flag.start()).ok()?;
-    let mut writer = loaded.storage.into_writers().ok()?.log;
-    if let Some(forced) = &loaded.forced {
-        forced.write(&mut writer.log, &writer.snapshotter).ok()?;
-    }
+    drop(loaded.storage.into_writers().ok()?);
     flag.record(&files(disk)).ok()?;
     Some(loaded.forced.is_some())
 }
@@ -372,7 +425,7 @@ fn the_flag_is_spent_only_with_its_changes_wherever_the_power_fails() {
             assert!(!(has_run && is_forced), "{after}");
             let loaded = restart(&disk, &Start::Ordinary).expect("a member");
             let Boot::Restart { hard_state, .. } = loaded.boot else { panic!("begins") };
-            assert_eq!(hard_state.commit, 2, "the removal is committed once, {after}");
+            assert_eq!(hard_state.commit, 3, "one removal and one marker are committed, {after}");
         }
         if has_run {
             break;
@@ -403,7 +456,7 @@ fn a_forced_start_needs_no_segment_before_the_newest_snapshot() {
         assert_eq!(start_with_flag(&disk, true), Some(true), "{has_uncommitted_snapshot}");
         let loaded = restart(&disk, &Start::Ordinary).expect("a member");
         let Boot::Restart { hard_state, .. } = loaded.boot else { panic!("begins") };
-        assert_eq!(hard_state.commit, 10);
+        assert_eq!(hard_state.commit, 11);
     }
 }
 
@@ -431,28 +484,27 @@ fn a_forced_start_leaves_no_uncommitted_snapshot_wherever_the_power_fails() {
     // These fill more than a segment.
     let writes =
         [3, 4, 5].map(|index| Entry { data: vec![7; 40_000].into(), ..entry(index, None) });
-    let force = |disk: &MemDisk, fault| {
-        let loaded = restart(disk, &Start::Forced).expect("a member");
-        let mut writer = loaded.storage.into_writers().expect("no fault").log;
-        disk.set_fault(fault);
-        let written = loaded.forced.expect("changes").write(&mut writer.log, &writer.snapshotter);
-        written.map(|_| (loaded.boot, writer.log))
-    };
     for later_entries in [&[][..], &writes] {
         for after in 0.. {
             let disk = with_uncommitted_snapshot(later_entries);
-            let is_finished = force(&disk, Some(Fault { after, error: ErrorKind::Other })).is_ok();
+            disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
+            let is_finished = restart(&disk, &Start::Forced).is_ok();
             for survival in [Survival::Nothing, Survival::All] {
                 let disk = disk.crashed_with(survival, |_| 0);
-                let (boot, mut log) = force(&disk, None).expect("no fault");
-                let Boot::Restart { entries, .. } = boot else { panic!("begins") };
-                assert!(later_entries.iter().all(|entry| entries.contains(entry)), "{after}");
+                let loaded = restart(&disk, &Start::Forced).expect("a member");
+                let marker = loaded.snapshot_index;
+                assert_eq!(marker, 4 + later_entries.len() as u64, "{after}");
+                let mut log = loaded.storage.into_writers().expect("no fault").log.log;
                 // The commit index passes the snapshot.
                 let state = HardState { term: 1, vote: LOCAL, commit: 20 };
                 log.save(&state, &[], true).expect("saved");
                 let records = wal::valid_snapshots(&disk, Path::new(WAL_DIR)).expect("records");
-                assert!(records.iter().all(|record| record.index == 0), "{after}: {records:?}");
-                let names = disk.list(Path::new(SNAP_DIR)).expect("a directory");
+                assert!(
+                    records.iter().all(|record| record.index <= marker),
+                    "{after}: {records:?}"
+                );
+                let mut names = disk.list(Path::new(SNAP_DIR)).expect("a directory");
+                names.retain(|name| *name != wal::snap::snap_name(1, marker));
                 let unused = [9, 12].map(|index| wal::snap::db_name(index) + ".unused");
                 assert_eq!(names, [&unused[0], &unused[1], "db"], "{after}");
             }

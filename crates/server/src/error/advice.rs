@@ -77,7 +77,7 @@ fn restore_snapshot(
     MemberWords { data_dir, name, initial_cluster, peer_urls, .. }: &MemberWords,
 ) -> String {
     format!(
-        "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir {data_dir}.restored --name {name} --initial-cluster {initial_cluster} --initial-advertise-peer-urls {peer_urls} --initial-cluster-token restored-$(date +%s) --bump-revision 1000000000 --mark-compacted`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost"
+        "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir {data_dir}.restored --name {name} --initial-cluster {initial_cluster} --initial-advertise-peer-urls {peer_urls} --initial-cluster-token restored-$(date +%s)`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost"
     )
 }
 

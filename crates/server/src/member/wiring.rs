@@ -12,7 +12,6 @@ use platform::{Layered, OsClock};
 use replica::boot::Start;
 use replica::{DiskInput, Event, LogWriter};
 use rpc::{Tracer, WatchInput};
-use tracing::warn;
 use wal::snap::Snapshotter;
 
 use super::LaunchContext;
@@ -77,20 +76,6 @@ impl Features<'_> {
 }
 
 impl Components {
-    /// Writes the entries of `--force-new-cluster`. Nothing may reject the startup after this.
-    fn write_forced_cluster(&mut self) -> Result<(), LaunchError> {
-        let Some(forced_cluster) = self.restored.forced.take() else { return Ok(()) };
-        let writer = &mut self.restored.writer;
-        for path in forced_cluster.write(&mut writer.log, &writer.snapshotter)? {
-            warn!(
-                path = %path.display(),
-                advice = "it may have later writes of the former cluster. To get them, restore this file as a snapshot without a hash check. Otherwise delete it",
-                "set aside a snapshot that this member had received, but not installed"
-            );
-        }
-        Ok(())
-    }
-
     /// Starts the stages behind the client I/O threads, from the last to the first. Also returns
     /// the queue of the thread `watch`.
     fn start_stages(
@@ -151,7 +136,7 @@ impl LaunchContext<'_> {
     pub(super) fn start_threads(
         &self,
         shared: &Shared<'_>,
-        mut components: Components,
+        components: Components,
         features: Features<'_>,
         tracer: Option<Tracer>,
         descriptors: Arc<FdBudget>,
@@ -162,7 +147,6 @@ impl LaunchContext<'_> {
         let peers = self.start_peers(shared, &components, &features)?;
         let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
         let monitor = features.start(shared, &components, &peers)?;
-        components.write_forced_cluster()?;
         let files = self.config.files();
         let recorded = self.force_flag.record(&files);
         recorded.map_err(|err| LaunchError::data_dir("write to", &files.member_dir(), err))?;

@@ -7,7 +7,7 @@ use backend::Committer;
 use cluster::Version;
 use mvcc::watch::Hub;
 use platform::{Clock, Disk};
-use replica::boot::{Forced, Loaded, Start, Storage, Writers, check_pages};
+use replica::boot::{Loaded, Start, Storage, Writers, check_pages};
 use replica::data_dir::StateFile;
 use replica::identity::IdentityCheck;
 use replica::origin::{self, Origin};
@@ -35,8 +35,6 @@ pub(crate) struct Restored<D: Disk> {
     pub(crate) committer: Committer<D>,
     pub(crate) writer: LogWriter<D>,
     pub(crate) wal_dir: PathBuf,
-    /// See [`Loaded::forced`].
-    pub(crate) forced: Option<Forced>,
     /// See [`Loaded::peers`].
     pub(crate) peers: Vec<(u64, Vec<String>)>,
     pub(crate) origin: Option<Origin>,
@@ -64,7 +62,7 @@ pub(crate) fn restore<D: Disk>(
 ) -> Result<Restored<D>, StartFailure> {
     let Shared { config, extra_settings, resources, clock, .. } = *shared;
     let identity_check = IdentityCheck::for_start(&loaded, start_mode);
-    let Loaded { member_id, cluster, backend, mut storage, boot, peers, forced, .. } = loaded;
+    let Loaded { member_id, cluster, backend, mut storage, boot, peers, .. } = loaded;
     if data_check == DataCheck::Pages {
         check_pages(start_mode, &backend.reader()).map_err(Refusal::from)?;
     }
@@ -119,7 +117,7 @@ pub(crate) fn restore<D: Disk>(
     let replica = replica.with_identity_check(identity_check);
     let Writers { committer, log: writer, .. } = begin_writing(storage, &mut applier)?;
     resume_progress(shared, &mut applier);
-    Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers, origin })
+    Ok(Restored { applier, hub, replica, committer, writer, wal_dir, peers, origin })
 }
 
 /// Makes the first changes to the files, and logs them.

@@ -186,10 +186,7 @@ impl Process {
         let replica = replica.with_identity_check(identity_check);
         storage.remove_orphans().map_err(refused)?;
         storage.committer.add_checksums(applier.backend_at_start(), |_| ()).map_err(refused)?;
-        let boot::Writers { committer, mut log, .. } = storage.into_writers().map_err(refused)?;
-        if let Some(forced) = loaded.forced {
-            forced.write(&mut log.log, &log.snapshotter).map_err(disk_error)?;
-        }
+        let boot::Writers { committer, log, .. } = storage.into_writers().map_err(refused)?;
         Ok(Self {
             id,
             reader: applier.reader(),

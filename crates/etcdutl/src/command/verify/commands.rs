@@ -62,9 +62,8 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
             lines.push(REVISION_GOES_BACK.to_owned());
         }
     } else {
-        let bump = if is_lossless { "" } else { " --bump-revision 1000000000 --mark-compacted" };
         lines.push(format!(
-            "  etcdutl snapshot restore {copy} --skip-hash-check --data-dir {restored}{bump}"
+            "  etcdutl snapshot restore {copy} --skip-hash-check --data-dir {restored}"
         ));
         lines.push(IDENTITY_ADVICE.to_owned());
         if data_dir.is_some() {

@@ -229,7 +229,7 @@ fn a_pause_survives_a_kill_before_the_first_flush_and_a_new_timeline() {
 fn the_pause_after_a_long_downtime_survives_restarts() {
     let mut setup = Setup::new();
     setup.copy_fixture("etcdbak1");
-    setup.succeeds("restore --data-dir new");
+    setup.succeeds("restore --data-dir new --bump-revision=0");
     setup.serve("new");
     let backup_process = setup.follow("--keep 0s", "ends more than a day ago");
     setup.record(8..=8);

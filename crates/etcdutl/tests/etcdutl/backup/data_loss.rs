@@ -187,7 +187,7 @@ fn a_compaction_of_only_stored_revisions_is_no_gap() {
 fn a_base_that_is_overdue_follows_the_first_change() {
     let mut setup = Setup::new();
     setup.copy_fixture("etcdbak1");
-    setup.succeeds("restore --data-dir new");
+    setup.succeeds("restore --data-dir new --bump-revision=0");
     setup.serve("new");
     let backup_process = setup.follow("--keep 0s", "Retention removes nothing for an hour");
     setup.record(8..=9);

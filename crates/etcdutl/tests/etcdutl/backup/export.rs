@@ -39,7 +39,10 @@ fn every_restore_point_becomes_a_snapshot_with_the_hash_of_the_cluster() {
         setup.succeeds(&format!("export {name} --at {revision}"));
         assert!(read_snapshot(&setup, &name).len() < 1 << 20);
         etcdutl(&setup, &format!("verify {name}"));
-        etcdutl(&setup, &format!("snapshot restore {name} --data-dir new{revision}"));
+        etcdutl(
+            &setup,
+            &format!("snapshot restore {name} --data-dir new{revision} --bump-revision=0"),
+        );
         setup.serve(&format!("new{revision}"));
         assert_eq!(setup.hash(0), expected, "revision {revision}");
     }

@@ -78,7 +78,7 @@ fn a_restored_cluster_is_noticed_without_the_private_key() {
     let mut setup = Setup::new();
     let flags = format!("--recipient {}", setup.make_key("key"));
     setup.back_up(&flags, 2..=3);
-    setup.succeeds("restore --at 2 --data-dir diverged --identity key");
+    setup.succeeds("restore --at 2 --data-dir diverged --identity key --bump-revision=0");
     setup.serve("diverged");
     setup.put("k", "x");
     setup.follow(&flags, "revision 3 differs");
@@ -102,7 +102,7 @@ fn read_and_continue(fixture: &str) {
     let merged = setup.succeeds("prune --keep 5000w --merge-after 0");
     assert!(merged.contains("Merged"), "{merged}");
 
-    setup.succeeds("restore --data-dir new");
+    setup.succeeds("restore --data-dir new --bump-revision=0");
     setup.serve("new");
     let backup_process = setup.follow("--base-interval 5000w", "following");
     setup.record(8..=9);

@@ -119,7 +119,7 @@ fn a_destroyed_page_is_cleared_and_the_other_keys_are_restored() {
         .succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output cleared"));
     assert!(text.contains("may lack rows of the bucket \"key\" between revision "), "{text}");
     test_dir.succeeds("bbolt compact cleared -o packed");
-    test_dir.succeeds("snapshot restore packed --skip-hash-check --data-dir new");
+    test_dir.succeeds("snapshot restore packed --skip-hash-check --data-dir new --bump-revision=0");
     let status = test_dir.succeeds("snapshot status new/member/snap/db");
     assert!(status.contains(&format!(", 101, {}, ", 100 - lost)), "{status}");
 }

@@ -355,7 +355,8 @@ fn malformed_pages_are_reported_and_no_command_passes_them_on() {
     let cut = format!("--pageId {branch} --from-index 1 --to-index -1");
     test_dir.succeeds(&format!("bbolt surgery clear-page-elements {DB} {cut} --output narrow"));
     let hash = test_dir.succeeds("hashkv narrow");
-    let restored = test_dir.succeeds("snapshot restore narrow --skip-hash-check --data-dir new");
+    let restored = test_dir
+        .succeeds("snapshot restore narrow --skip-hash-check --data-dir new --bump-revision=0");
     assert!(restored.contains("reshaped pages"), "{restored}");
     fs::copy(test_dir.0.join("narrow"), test_dir.0.join(DB)).expect("a copy");
     for argument in ["data", "narrow"] {

@@ -46,10 +46,18 @@ pub(super) fn resume<D: Disk>(
         info!(
             "cluster-id" = format!("{:x}", loaded.cluster.id()),
             "local-member-id" = format!("{:x}", loaded.member_id),
-            "commit-index" = forced.commit(),
-            "kept-uncommitted-entries" = forced.uncommitted(),
+            "commit-index" = forced.commit,
+            "kept-uncommitted-entries" = forced.uncommitted,
+            "bumped-revision" = forced.is_bumped,
             "forcing restart member"
         );
+        for path in &forced.unused_databases {
+            warn!(
+                path = %path.display(),
+                advice = "it may have later writes of the former cluster. To get them, restore this file as a snapshot without a hash check. Otherwise delete it",
+                "set aside a snapshot that this member had received, but not installed"
+            );
+        }
     }
     info!(
         "local-member-id" = format!("{:x}", loaded.member_id),
