@@ -1,10 +1,13 @@
 //! Keeps members that began with different data from forming one cluster.
 //!
 //! Raft assumes that all members are in the same state where their logs begin. A restore breaks
-//! that assumption: the IDs and the first entries depend only on the flags, so Raft cannot tell two
-//! snapshots apart, nor a restored member from an empty one or from one of the former cluster.
-//! Members therefore tell each other with which data their cluster began, and take no messages from
-//! one that began with other data.
+//! that assumption: the member IDs and the first entries depend only on the flags, so Raft cannot
+//! tell two snapshots apart, nor a restored member from an empty one or from one of the former
+//! cluster. Our restore therefore derives the cluster ID from the data, too, and every release
+//! rejects a member with another ID.
+//!
+//! etcd's restore does not. For its data directories, members tell each other with which data their
+//! cluster began, and take no messages from one that began with other data.
 //!
 //! A member that does not know its origin tells none, and accepts all. It may be a member of etcd,
 //! or one that has joined later. A leader's snapshot replaces all data, so a member that receives
@@ -19,7 +22,7 @@ use std::ops::ControlFlow;
 use crate::data_dir::{DataDir, StateFile};
 use crate::{Boot, founding, handshake, pairing};
 use apply::Applier;
-use backend::Bucket;
+use backend::{AUTH_ENABLED_KEY, Bucket, Reader};
 use bolt::ReadTx;
 use bytes::Bytes;
 use platform::Disk;
@@ -96,6 +99,47 @@ pub enum Error {
     Disk(#[from] io::Error),
 }
 
+/// The ID of a cluster that is restored from `database`, and that the flags alone would give the ID
+/// `id_from_flags`. It does not depend on the layout of the file, or on the former members.
+///
+/// DIFF(etcd): etcd's restore uses `id_from_flags`.
+///
+/// # Errors
+/// If the database is corrupted.
+pub fn restored_cluster_id(id_from_flags: u64, database: &Reader) -> Result<u64, Error> {
+    let mut checksum = 0;
+    let mut add = |bytes: &[u8]| checksum = crc32c::crc32c_append(checksum, bytes);
+    database.scan(Bucket::Key, &[], &[], 0, |key, value| {
+        add(key);
+        add(value);
+        ControlFlow::Continue(())
+    })?;
+    add(&mvcc::stored_compact_revision(database)?.unwrap_or(0).to_be_bytes());
+    visit_records_beside_keys(database, add)?;
+    Ok(cluster::cluster_id([id_from_flags, checksum.into()]))
+}
+
+/// Calls `visit` with what identifies the leases, alarms, users and roles.
+fn visit_records_beside_keys(
+    database: &Reader,
+    mut visit: impl FnMut(&[u8]),
+) -> Result<(), backend::Error> {
+    for bucket in [Bucket::Lease, Bucket::Alarm, Bucket::AuthUsers, Bucket::AuthRoles] {
+        database.scan(bucket, &[], &[], 0, |key, value| {
+            visit(key);
+            // A lease's record has its remaining TTL, which only some members store.
+            if bucket != Bucket::Lease {
+                visit(value);
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    if database.get(Bucket::Auth, AUTH_ENABLED_KEY)?.is_some_and(|value| *value == [1]) {
+        visit(Bucket::Auth.name());
+    }
+    Ok(())
+}
+
 impl Origin {
     /// That of a cluster that was not restored.
     pub const EMPTY: Self = Self { revision: 1, checksum: 0 };
@@ -168,20 +212,7 @@ impl Origin {
             add(&keys.hash.to_be_bytes());
             add(&keys.compact_revision.to_be_bytes());
         }
-        let backend = applier.backend().reader();
-        for bucket in [Bucket::Lease, Bucket::Alarm, Bucket::AuthUsers, Bucket::AuthRoles] {
-            backend.scan(bucket, &[], &[], 0, |key, value| {
-                add(key);
-                // A lease's record has its remaining TTL, which only some members store.
-                if bucket != Bucket::Lease {
-                    add(value);
-                }
-                ControlFlow::Continue(())
-            })?;
-        }
-        if applier.auth().is_enabled() {
-            add(Bucket::Auth.name());
-        }
+        visit_records_beside_keys(&applier.backend().reader(), add)?;
         Ok(Self { revision, checksum })
     }
 

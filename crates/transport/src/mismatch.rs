@@ -3,6 +3,7 @@
 //! DIFF(etcd): etcd logs each rejected request, dozens a second, and names no cause.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use cluster::Member;
@@ -48,13 +49,69 @@ impl MismatchLogLimiter {
 
 /// Queries the member at `url` about its cluster, and explains why this member is not part of it,
 /// and what to do.
-pub(crate) async fn advice(config: &Config, url: &PeerUrl) -> String {
+pub(crate) async fn advice(
+    config: &Config,
+    url: &PeerUrl,
+    remote_cluster_id: Option<u64>,
+) -> String {
     let call = Call::get(url.clone(), "/members", config.dial_timeout);
     let response = call.with_tls(config.tls.as_ref()).send().await;
     let members =
         response.ok().and_then(|response| cluster::members_from_json(&response.body).ok());
     let members = members.unwrap_or_default();
-    advice_for(&config.urls, &members)
+    let ids = ClusterIds { local: config.cluster_id, remote: remote_cluster_id };
+    advice_after_restore(config.id, &config.urls, ids, url, &members)
+        .unwrap_or_else(|| advice_for(&config.urls, &members))
+}
+
+/// The IDs of the two clusters.
+#[derive(Clone, Copy)]
+struct ClusterIds {
+    local: u64,
+    remote: Option<u64>,
+}
+
+/// The advice if a restore may explain the mismatch. It keeps the IDs that the flags give to the
+/// members, but does not derive the cluster ID from those alone.
+fn advice_after_restore(
+    local_id: u64,
+    local_urls: &[String],
+    ids: ClusterIds,
+    url: &impl Display,
+    remote_members: &[Member],
+) -> Option<String> {
+    const HOW: &str = "stop it, move its data directory away, and restore it from the same snapshot \
+                       as the other, with the same flags and the etcdutl of this release";
+    if !remote_members.iter().any(|member| member.id == local_id) {
+        return None;
+    }
+    let id_from_flags = cluster::cluster_id(remote_members.iter().map(|member| member.id));
+    if ids.local == id_from_flags {
+        return Some(format!(
+            "the member at {url} was restored, and this member was not, or with etcd's etcdutl. Restore this member again: {HOW}"
+        ));
+    }
+    let is_remote_restored = ids.remote != Some(id_from_flags);
+    let odd_member = match (is_remote_restored, remote_members.iter().any(has_served)) {
+        (false, _) => {
+            format!("the member at {url} was not, or with etcd's etcdutl. Restore that member")
+        }
+        (true, true) => format!(
+            "the member at {url} began with other data, and has served. Restore this member"
+        ),
+        (true, false) => format!(
+            "the member at {url} began with other data. Restore the one with the wrong data"
+        ),
+    };
+    Some(format!(
+        "if this member was restored, {odd_member} again: {HOW}. Otherwise {}",
+        advice_for(local_urls, remote_members)
+    ))
+}
+
+/// A member publishes its client URLs once its cluster has a leader.
+fn has_served(member: &Member) -> bool {
+    !member.client_urls.is_empty()
 }
 
 fn find_local_member<'a>(
@@ -66,8 +123,6 @@ fn find_local_member<'a>(
 
 /// The advice for the member with these peer URLs, given the members of the other cluster.
 fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
-    // A member publishes its client URLs once its cluster has a leader.
-    let has_served = |member: &Member| !member.client_urls.is_empty();
     if !remote_members.iter().any(has_served) {
         return "the two members differ in --initial-cluster-token or --initial-cluster, or the other one was added and \
                 started without --initial-cluster-state=existing. These flags count only with an empty data directory: \
@@ -101,6 +156,28 @@ fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advice_names_the_member_to_restore_again() {
+        let from_flags = cluster::cluster_id([1, 2]);
+        let advice = |local_id, local, remote, client_urls: &[&str]| {
+            let client_urls = Vec::from_iter(client_urls.iter().map(ToString::to_string));
+            let other = Member { id: 2, client_urls, ..Member::default() };
+            let members = [Member { id: 1, ..Member::default() }, other];
+            let ids = ClusterIds { local, remote: Some(remote) };
+            advice_after_restore(local_id, &[], ids, &"URL", &members)
+        };
+        for (local, remote, client_urls, expected) in [
+            (from_flags, 7, &[][..], "Restore this member again"),
+            (7, from_flags, &["served"], "Restore that member again"),
+            (7, 8, &["served"], "Restore this member again"),
+            (7, 8, &[], "Restore the one with the wrong data again"),
+        ] {
+            let text = advice(1, local, remote, client_urls).expect("advice");
+            assert!(text.contains(expected), "{text}");
+        }
+        assert_eq!(advice(3, 7, 8, &[]), None, "another token gives other member IDs");
+    }
 
     #[test]
     fn a_mismatch_is_logged_once_in_a_while_and_many_cannot_flood_the_log() {

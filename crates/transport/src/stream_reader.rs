@@ -194,7 +194,8 @@ impl Reader {
     ) {
         let config = self.peer.config();
         let mismatch_log_limiter = &self.peer.shared().mismatch_log_limiter;
-        let mismatch = Mismatch::Stream { cluster: headers::parse_id(remote_cluster_id) };
+        let cluster = headers::parse_id(remote_cluster_id);
+        let mismatch = Mismatch::Stream { cluster };
         match rejection {
             RejectedByPeer::IncompatibleVersion => warn!(
                 "local-member-id" = hex(config.id),
@@ -205,7 +206,7 @@ impl Reader {
             RejectedByPeer::ClusterIdMismatch
                 if mismatch_log_limiter.try_acquire(mismatch, Instant::now().into_std()) =>
             {
-                let advice = mismatch::advice(config, url).await;
+                let advice = mismatch::advice(config, url, cluster).await;
                 warn!(
                     "remote-peer-id" = hex(self.peer.id),
                     "remote-peer-cluster-id" = remote_cluster_id,

@@ -3,7 +3,8 @@
 //!
 //! The database keeps its keys, leases and users, and gets new members and a bumped revision. The
 //! new WAL has one entry for each member, and a snapshot after them, so all members that are
-//! restored from one backup start in the same state.
+//! restored from one backup start in the same state. The cluster ID depends on that state, so
+//! no other member can join them.
 
 mod destination;
 mod set_aside;
@@ -17,8 +18,8 @@ use backend::Reader;
 use cluster::{Alarms, Cluster, InitialCluster, Member, Names};
 use cobra::Input;
 use platform::OsDisk;
-use replica::founding;
 use replica::survey::NewerVersion;
+use replica::{founding, origin};
 
 use crate::database::{Database, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -74,7 +75,7 @@ impl Restore {
 
     /// Makes the data directory around the database that `write_database` puts at the given path.
     pub(super) fn write<T>(self, write_database: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
-        let Self { cluster, mut destination, revision_bump, timeout } = self;
+        let Self { mut cluster, mut destination, revision_bump, timeout } = self;
         destination.create()?;
         let db_path = destination.dir.database_path();
         let result = write_database(&db_path)?;
@@ -83,6 +84,8 @@ impl Restore {
             bump_revision(&mut database, revision_bump)?;
         }
         warn_if_nospace(&database);
+        let cluster_id = origin::restored_cluster_id(cluster.id(), &database.backend.reader())?;
+        cluster.set_ids(cluster.local_id(), cluster_id);
         founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
         // The previous commit belongs to another cluster, and does not match the new WAL.

@@ -103,7 +103,7 @@ fn a_change_of_users_leads_to_a_base() {
     setup.env_vars.push(("ETCDCTL_USER", "root:secret".to_owned()));
     setup.record_two_bases().stop();
     setup.succeeds("restore --data-dir new --bump-revision 100 --mark-compacted");
-    setup.serve("new");
+    setup.serve_with_former_id("new");
     setup.call(async |client| client.role_get("new").await);
     let _backup_process = setup.follow("", "compacted to revision 105");
     setup.wait_stored(105);
@@ -152,7 +152,7 @@ fn a_restored_cluster_starts_a_timeline_even_with_the_same_id() {
     let mut setup = Setup::new();
     setup.back_up("", 2..=3);
     setup.succeeds("restore --at 2 --data-dir diverged --bump-revision=0");
-    setup.serve("diverged");
+    setup.serve_with_former_id("diverged");
     setup.put("k", "other");
     let backup_process = setup.follow("", "revision 3 differs");
     backup_process.wait_for_log("stored a base");

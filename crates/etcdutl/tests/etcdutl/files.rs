@@ -361,6 +361,21 @@ fn a_restore_bumps_and_compacts_unless_it_is_told_to_keep_the_history() {
 }
 
 #[test]
+fn only_members_with_the_same_data_get_the_same_cluster_id() {
+    let test_dir = TestDir::new("cluster-id");
+    let ids = |dir: &str, source: &str| {
+        test_dir.succeeds(&format!("snapshot restore {source} --data-dir {dir}"));
+        let wal_dir = test_dir.0.join(dir).join("member/wal");
+        wal::read_until_damage(&OsDisk, &wal_dir, 0).expect("a log").0.metadata
+    };
+    let first = ids("first", "backup.db");
+    assert_eq!(ids("copy", &format!("{DB} --skip-hash-check")), first);
+    let unbumped = ids("unbumped", "backup.db --bump-revision=0");
+    assert_ne!(unbumped.cluster_id, first.cluster_id);
+    assert_ne!(unbumped.cluster_id, cluster::cluster_id([unbumped.node_id]));
+}
+
+#[test]
 fn a_bump_starts_at_the_compact_revision_if_no_record_has_it() {
     let test_dir = TestDir::new("bump");
     let compact_key = mvcc::Rev::first_of(500).to_key().to_vec();

@@ -1,5 +1,6 @@
 //! Starts on a WAL beside a database from another moment, or from another cluster.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use api::etcdserverpb as pb;
@@ -10,7 +11,7 @@ use replica::boot::{Error, Start};
 use replica::comparison::{Confirmation, Flaw, Witness};
 use replica::data_dir::StateFile;
 use replica::invariants::Finding;
-use replica::origin::Origin;
+use replica::origin::{Origin, restored_cluster_id};
 use replica::survey::{Mismatch, Refusal};
 
 use crate::history::{History, as_of_etcd, change, put};
@@ -343,9 +344,17 @@ fn members_that_began_with_different_data_reject_each_other() {
         assert_eq!(origin.conflict(&[]), None, "etcd tells nothing");
     }
 
+    let id_of = |backup, id_from_flags| {
+        let (backend, _committer) = database(&restored(backup, 2));
+        restored_cluster_id(id_from_flags, &backend.reader()).expect("readable")
+    };
+    let ids = backups.iter().map(|backup| id_of(backup, 9)).chain([9, id_of(&backups[0], 10)]);
+    assert_eq!(ids.collect::<BTreeSet<_>>().len(), backups.len() + 2);
+
     // Other terms and request IDs have led to the same data.
     let twin = History::twin(&[1, 2]).in_term(5).puts("ab", "1");
     assert_eq!(restore(&twin), origins[1]);
+    assert_eq!(id_of(&twin, 9), id_of(&backups[1], 9));
     assert_eq!(origins[0], Origin::EMPTY);
 }
 

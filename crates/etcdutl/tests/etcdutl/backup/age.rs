@@ -50,7 +50,7 @@ impl AgedStore {
         setup.succeeds(&format!(
             "restore --data-dir new --bump-revision {revision_bump} --mark-compacted"
         ));
-        setup.serve("new");
+        setup.serve_with_former_id("new");
         setup.put("k", "v");
         let s3 = MockS3::attach(&mut setup);
         setup.follow("", "stored a base").stop();
@@ -230,7 +230,7 @@ fn the_pause_after_a_long_downtime_survives_restarts() {
     let mut setup = Setup::new();
     setup.copy_fixture("etcdbak1");
     setup.succeeds("restore --data-dir new --bump-revision=0");
-    setup.serve("new");
+    setup.serve_with_former_id("new");
     let backup_process = setup.follow("--keep 0s", "ends more than a day ago");
     setup.record(8..=8);
     backup_process.stop();

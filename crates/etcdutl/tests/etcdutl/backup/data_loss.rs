@@ -162,7 +162,7 @@ fn the_timeline_before_a_restore_that_raises_the_revision_stays() {
         setup.succeeds(&format!(
             "restore --at 3 --data-dir new --bump-revision {bump} --mark-compacted"
         ));
-        setup.serve("new");
+        setup.serve_with_former_id("new");
         setup.follow("", "stored a base").stop();
         assert!(setup.succeeds("prune --keep 0s").contains("pass --drop-timeline 1"));
         assert_eq!(setup.succeeds("get --timeline 1"), "\"k\" \"5\"\n");
@@ -188,7 +188,7 @@ fn a_base_that_is_overdue_follows_the_first_change() {
     let mut setup = Setup::new();
     setup.copy_fixture("etcdbak1");
     setup.succeeds("restore --data-dir new --bump-revision=0");
-    setup.serve("new");
+    setup.serve_with_former_id("new");
     let backup_process = setup.follow("--keep 0s", "Retention removes nothing for an hour");
     setup.record(8..=9);
     backup_process.wait_for_log("the base interval has passed");

@@ -229,7 +229,7 @@ fn a_restore_is_compared_with_the_hashes_across_compactions() {
         ["5/5", "5/5 9/7", "9/7"]
     );
     setup.succeeds("restore --data-dir bumped --bump-revision 100 --mark-compacted");
-    setup.serve("bumped");
+    setup.serve_with_former_id("bumped");
     setup.follow("", "\"confirmed_by\": 1").stop();
     assert_eq!(compared(&setup, 109), "109/109");
     setup.succeeds("verify");

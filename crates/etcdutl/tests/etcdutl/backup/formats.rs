@@ -79,7 +79,7 @@ fn a_restored_cluster_is_noticed_without_the_private_key() {
     let flags = format!("--recipient {}", setup.make_key("key"));
     setup.back_up(&flags, 2..=3);
     setup.succeeds("restore --at 2 --data-dir diverged --identity key --bump-revision=0");
-    setup.serve("diverged");
+    setup.serve_with_former_id("diverged");
     setup.put("k", "x");
     setup.follow(&flags, "revision 3 differs");
 }
@@ -103,7 +103,7 @@ fn read_and_continue(fixture: &str) {
     assert!(merged.contains("Merged"), "{merged}");
 
     setup.succeeds("restore --data-dir new --bump-revision=0");
-    setup.serve("new");
+    setup.serve_with_former_id("new");
     let backup_process = setup.follow("--base-interval 5000w", "following");
     setup.record(8..=9);
     backup_process.stop();

@@ -9,6 +9,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use client::{Client, Config};
+use platform::OsDisk;
+use replica::data_dir::DataDir;
+use replica::founding;
 use server::settings::ExtraSettings;
 use server::{LaunchOptions, Member, MemberNotice, Url};
 use testkit::process::output_of;
@@ -67,7 +70,25 @@ impl Setup {
         setup
     }
 
-    /// Replaces the member by one on this data directory. All have the same cluster ID.
+    /// Like [`Self::serve`] for a restored directory, with the cluster ID that etcd's restore gives.
+    pub(crate) fn serve_with_former_id(&mut self, data_dir: &str) {
+        let dir = DataDir::new(OsDisk, &self.dir.join(data_dir), None);
+        let options = backend::Options::default();
+        let (backend, committer) =
+            backend::Backend::open(OsDisk, &dir.database_path(), options).expect("a database");
+        let mut cluster = cluster::Cluster::restore(&backend).expect("members");
+        drop((backend, committer));
+        let id = cluster.members().next().expect("a member").id;
+        cluster.set_ids(id, cluster::cluster_id([id]));
+        std::fs::remove_dir_all(&dir.wal_dir).expect("a WAL");
+        let options = wal::Options::default();
+        founding::write_log(&OsDisk, &cluster, &dir.snap_dir(), &dir.wal_dir, options)
+            .expect("a WAL");
+        self.serve(data_dir);
+    }
+
+    /// Replaces the member by one on this data directory. All have the same cluster ID, unless they
+    /// were restored.
     pub(crate) fn serve(&mut self, data_dir: &str) {
         self.serve_with(data_dir, |config| config);
     }
