@@ -44,8 +44,12 @@ pub(crate) fn run(input: &Input) -> Result {
     log::info("restoring snapshot", &fields);
     let backup = Backup::open(path, input.bool("skip-hash-check"), restore.timeout)?;
     reject_newer_release(&Reader::of_file(backup.database.clone()))?;
-    unapplied::warn(path, &backup.database);
-    restore.write(|db_path| backup.copy_to(db_path))?;
+    let later_entries = unapplied::read(path, &backup.database)?;
+    let timeout = restore.timeout;
+    restore.write(|db_path| {
+        backup.copy_to(db_path)?;
+        unapplied::apply(&later_entries, db_path, timeout)
+    })?;
     log::info("restored snapshot", &fields);
     Ok(())
 }

@@ -408,15 +408,22 @@ fn a_defragmentation_keeps_the_owner_of_the_database() {
 }
 
 #[test]
-fn a_restore_warns_of_writes_that_only_the_wal_has() {
+fn a_restore_applies_the_wal_beside_a_database_or_fails() {
     let test_dir = TestDir::new("unapplied");
-    let warns = |file: &str, target: &str| {
-        let line = format!("snapshot restore {file} --skip-hash-check --data-dir {target}");
-        test_dir.succeeds(&line).contains("later writes, which are not restored")
+    let restore = |file: &str, target: &str| {
+        let flags = "--skip-hash-check --bump-revision=0";
+        test_dir.succeeds(&format!("snapshot restore {file} {flags} --data-dir {target}"));
+        test_dir.succeeds(&format!("snapshot status {target}/member/snap/db"))
     };
-    assert!(!warns(DB, "complete"));
     let put = api::etcdserverpb::PutRequest { key: "late".into(), ..Default::default() };
     test_dir.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
-    assert!(warns(DB, "behind"));
-    assert!(!warns("backup.db", "other"));
+    let before = test_dir.read(DB);
+    assert!(restore(DB, "complete").contains(", 102, 101, "));
+    assert!(test_dir.read(DB) == before);
+
+    let segment = "data/member/wal/0000000000000000-0000000000000000.wal";
+    test_dir.write(segment, &[0x7f; 1 << 12]);
+    test_dir.fails_with(COMMANDS[2], "restore the copy");
+    test_dir.write("copy.db", &before);
+    assert!(restore("copy.db", "behind").contains(", 101, 100, "));
 }

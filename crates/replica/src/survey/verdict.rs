@@ -72,6 +72,26 @@ impl Accepted {
         self.continuation.as_ref().is_some_and(|continuation| continuation.has_outrun_wal)
     }
 
+    /// The entries of the WAL that follow the member's database, whether or not they are committed.
+    ///
+    /// # Errors
+    /// The path of a leader's database that the WAL continues instead.
+    pub fn unapplied_entries(self) -> Result<Vec<Entry>, PathBuf> {
+        let Some(Continuation { wal, database, catch_up, has_outrun_wal }) = self.continuation
+        else {
+            return Ok(Vec::new());
+        };
+        let mut entries = match catch_up {
+            CatchUp::Install(path) => return Err(path),
+            CatchUp::NotNeeded if has_outrun_wal => return Ok(Vec::new()),
+            CatchUp::NotNeeded => Vec::new(),
+            CatchUp::Replay(entries) => entries,
+        };
+        let applied = database.as_ref().map_or(0, applied_index);
+        entries.extend(wal.replay().entries.iter().filter(|entry| entry.index > applied).cloned());
+        Ok(entries)
+    }
+
     /// How many entries must be replayed because the database is older than the newest snapshot.
     #[must_use]
     pub fn entries_to_replay(&self) -> usize {

@@ -1,39 +1,64 @@
-//! Warns if a database is restored from a data directory whose WAL has later writes.
+//! The writes that only the WAL beside a member's database has, which a restore applies.
 //!
-//! The restore does not apply them. Other members may be restored from a copy of the same file,
-//! without the WAL, and all must begin with the same data.
+//! As in a forced start, all entries count. The commit index on disk lags behind, so any entry
+//! after it may have been acknowledged.
+//!
+//! DIFF(etcd): the upstream tool ignores the WAL.
 
 use std::path::Path;
 
-use backend::ConsistentIndex;
+use cluster::Cluster;
 use platform::OsDisk;
 use platform::fs;
-use raft::{Entry, EntryType};
+use raft::Entry;
+use replica::boot::apply_entries;
 use replica::data_dir::DataDir;
+use replica::survey::{Refusal, Survey};
 
-use crate::log;
+use crate::database::{Database, LockTimeout};
+use crate::failure::{Failure, Result};
+use crate::{log, progress};
 
-const ADVICE: &str = "if the WAL is intact and of the same member, they can be kept: start etcd \
-                      with --force-new-cluster on a copy of that data directory, stop it with \
-                      SIGTERM, and restore the copy's member/snap/db";
+const ADVICE: &str = "To restore the database without those writes, copy it out of its data \
+                      directory, and restore the copy.";
 
-pub(super) fn warn(path: &Path, database: &bolt::ReadTx) {
-    let requests = count(path, database).unwrap_or(0);
-    if requests > 0 {
-        log::warn(
-            "the WAL beside this database has later writes, which are not restored",
-            &[("entries", requests.into()), ("advice", ADVICE.into())],
-        );
+/// The entries that follow `database`, if `path` is in a data directory with a WAL. The lock of
+/// the database keeps members from starting there.
+pub(super) fn read(path: &Path, database: &bolt::ReadTx) -> Result<Vec<Entry>> {
+    let resolved = fs::canonicalize(path).map_err(Failure::disk("stat", path))?;
+    // The database, or its directory, may be a link to another volume.
+    let dir_of = |path| DataDir::of_database(OsDisk, path, None);
+    let Some(dir) = dir_of(path).or_else(|| dir_of(&resolved)) else { return Ok(Vec::new()) };
+    let refuse = |problem: String| {
+        let message = "the WAL beside the database may have later writes, but cannot be applied";
+        Failure::new(format!("{message}: {problem}")).with_advice(ADVICE)
+    };
+    match Survey::with_database(&dir, Ok(Some(database.clone()))).verdict() {
+        Ok(accepted) => accepted.unapplied_entries().map_err(|received| {
+            let received = received.display();
+            refuse(format!("it continues the snapshot {received}, which has later data"))
+        }),
+        Err(Refusal::LostWal { .. }) => {
+            let message = "no WAL is beside this database, so writes that only the member's WAL \
+                           has are not restored";
+            log::warn(message, &[]);
+            Ok(Vec::new())
+        }
+        Err(Refusal::Ahead { .. } | Refusal::NeedsEtcd { .. }) => Ok(Vec::new()),
+        Err(refusal) => Err(refuse(refusal.to_string())),
     }
 }
 
-/// The number of requests that only the WAL has. `None` if no WAL continues the database.
-fn count(path: &Path, file: &bolt::ReadTx) -> Option<usize> {
-    let path = fs::canonicalize(path).ok()?;
-    let dir = DataDir::of_database(OsDisk, &path, None)?;
-    let applied = ConsistentIndex::of_file(file).ok()?.index;
-    let (replay, _) = wal::read_until_damage(&OsDisk, &dir.wal_dir, applied).ok()?;
-    let is_request =
-        |entry: &&Entry| entry.entry_type == EntryType::Normal && !entry.data.is_empty();
-    Some(replay.entries.iter().filter(is_request).count())
+/// Applies the entries to the copy of their database.
+pub(super) fn apply(entries: &[Entry], copy: &Path, timeout: LockTimeout) -> Result {
+    if entries.is_empty() {
+        return Ok(());
+    }
+    log::info("applying the WAL beside the database", &[("entries", entries.len().into())]);
+    let Database { backend, mut committer } = Database::open(copy, timeout)?;
+    let cluster = Cluster::restore(&backend)?;
+    progress::step("applying the WAL", || {
+        apply_entries(backend, &mut committer, cluster, apply::Options::default(), entries)
+    })?;
+    Ok(())
 }
