@@ -420,6 +420,10 @@ fn a_restore_applies_the_wal_beside_a_database_or_fails() {
     let before = test_dir.read(DB);
     assert!(restore(DB, "complete").contains(", 102, 101, "));
     assert!(test_dir.read(DB) == before);
+    let [member, renamed] = ["data/member", "renamed"].map(|dir| test_dir.0.join(dir));
+    fs::rename(&member, &renamed).expect("renamed");
+    assert!(restore("renamed/snap/db", "moved").contains(", 102, 101, "));
+    fs::rename(&renamed, &member).expect("renamed");
 
     let segment = "data/member/wal/0000000000000000-0000000000000000.wal";
     test_dir.write(segment, &[0x7f; 1 << 12]);

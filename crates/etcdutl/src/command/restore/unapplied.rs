@@ -27,8 +27,9 @@ const ADVICE: &str = "To restore the database without those writes, copy it out 
 pub(super) fn read(path: &Path, database: &bolt::ReadTx) -> Result<Vec<Entry>> {
     let resolved = fs::canonicalize(path).map_err(Failure::disk("stat", path))?;
     // The database, or its directory, may be a link to another volume.
-    let dir_of = |path| DataDir::of_database(OsDisk, path, None);
-    let Some(dir) = dir_of(path).or_else(|| dir_of(&resolved)) else { return Ok(Vec::new()) };
+    let Some(dir) = data_dir_of(path).or_else(|| data_dir_of(&resolved)) else {
+        return Ok(Vec::new());
+    };
     let refuse = |problem: String| {
         let message = "the WAL beside the database may have later writes, but cannot be applied";
         Failure::new(format!("{message}: {problem}")).with_advice(ADVICE)
@@ -47,6 +48,14 @@ pub(super) fn read(path: &Path, database: &bolt::ReadTx) -> Result<Vec<Entry>> {
         Err(Refusal::Ahead { .. } | Refusal::NeedsEtcd { .. }) => Ok(Vec::new()),
         Err(refusal) => Err(refuse(refusal.to_string())),
     }
+}
+
+/// The files around a `snap/db`, also if the directory `member` was renamed.
+fn data_dir_of(database: &Path) -> Option<DataDir<OsDisk>> {
+    DataDir::of_database(OsDisk, database, None).or_else(|| {
+        let member = database.ancestors().nth(2).filter(|_| database.ends_with("snap/db"))?;
+        Some(DataDir::new(OsDisk, member, Some(&member.join("wal"))))
+    })
 }
 
 /// Applies the entries to the copy of their database.

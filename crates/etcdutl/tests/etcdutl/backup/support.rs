@@ -80,7 +80,7 @@ impl Setup {
         drop((backend, committer));
         let id = cluster.members().next().expect("a member").id;
         cluster.set_ids(id, cluster::cluster_id([id]));
-        std::fs::remove_dir_all(&dir.wal_dir).expect("a WAL");
+        fs::remove_dir_all(&dir.wal_dir).expect("a WAL");
         let options = wal::Options::default();
         founding::write_log(&OsDisk, &cluster, &dir.snap_dir(), &dir.wal_dir, options)
             .expect("a WAL");
