@@ -206,12 +206,8 @@ pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Re
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(RESTORE_BACKUP, "If the cluster has lost its data")?;
     let mut restore = |names, point: &str| {
-        let substitutions = [
-            ("# on m1", names),
-            ("--at 14:29", point),
-            ("restored-1", "restored-2"),
-            ("1000000000", "2000000000"),
-        ];
+        let flags = format!("{point} --bump-revision 2000000000");
+        let substitutions = [("# on m1", names), ("--at 14:29", &flags)];
         reader.follow_with(RESTORE_BACKUP, "Restore each member", &substitutions)
     };
     let printed = restore("# on m1", &point)?;
