@@ -46,6 +46,12 @@ pub fn stored_compact_revision(backend_reader: &backend::Reader) -> Result<Optio
     read_compact_rev(backend_reader, SCHEDULED_COMPACT_KEY)
 }
 
+/// Whether a record of the bucket `key` is that of a bump, which no request has written.
+#[must_use]
+pub fn is_bump_record(record: &[u8]) -> bool {
+    record.is_empty()
+}
+
 /// Makes `revision` the current and the compact revision. The next startup removes the compacted
 /// records.
 pub fn bump_revision(backend: &mut Backend, revision: i64) {

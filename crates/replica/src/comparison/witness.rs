@@ -124,6 +124,7 @@ impl LoggedPuts {
         let end = Rev::first_of(last.saturating_add(1)).to_key();
         let scanned = reader.backend().scan_in_bulk(Bucket::Key, &start, &end, |at, record| {
             if let Some((rev, false)) = Rev::from_key(at)
+                && !mvcc::is_bump_record(record)
                 && let Ok(KeyValueRef { key, value, .. }) = KeyValueRef::decode(record)
                 && !self.keys_and_values.contains(&FxBuildHasher.hash_one((key, value)))
                 && !self.kept_values.contains(&FxBuildHasher.hash_one(key))

@@ -39,6 +39,7 @@ impl Overlap {
         let first = Rev::first_of(2).to_key();
         let scanned = reader.scan(Bucket::Key, &first, &[], 0, |revision, record| {
             if let Some((_, false)) = Rev::from_key(revision)
+                && !mvcc::is_bump_record(record)
                 && let Ok(KeyValueRef { key, value, .. }) = KeyValueRef::decode(record)
             {
                 overlap.database_puts += 1;

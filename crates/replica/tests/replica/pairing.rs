@@ -46,6 +46,18 @@ fn only_a_wal_with_the_whole_history_shows_a_put_that_nobody_made() {
 }
 
 #[test]
+fn the_bump_of_a_forced_start_is_no_put_that_nobody_made() {
+    let history = History::bootstrapped(&[1, 2, 3]).puts("ab", "1");
+    let disk = history.beside(history.database(4), 0);
+    let committed = restart(&disk, &Start::Forced).expect("a member").snapshot_index;
+    let reader = mvcc::Store::read_only(database(&disk).0.reader()).expect("a store");
+    let revision = 3 + mvcc::DEFAULT_BUMP;
+    assert_eq!(reader.current_revision(), revision);
+    let witness = Witness { confirmation: None, revision, reads_wal: true };
+    assert_eq!(witness.examine(&files(&disk), &reader, committed), None);
+}
+
+#[test]
 fn a_confirmation_and_the_wal_since_then_show_any_changed_value() {
     let history = |old, new| {
         let keeping = pb::PutRequest { ignore_value: true, ..put(b'a', "") };
