@@ -71,8 +71,8 @@ struct ClusterIds {
     remote: Option<u64>,
 }
 
-/// The advice if a restore may explain the mismatch. It keeps the IDs that the flags give to the
-/// members, but does not derive the cluster ID from those alone.
+/// The advice if a restore may explain the mismatch. Our restore derives the member IDs from the
+/// flags, but the cluster ID also from the data.
 fn advice_after_restore(
     local_id: u64,
     local_urls: &[String],

@@ -70,7 +70,7 @@ impl Setup {
         setup
     }
 
-    /// Like [`Self::serve`] for a restored directory, with the cluster ID that etcd's restore gives.
+    /// Like [`Self::serve`] for a restored directory, with the cluster ID of etcd's restore.
     pub(crate) fn serve_with_former_id(&mut self, data_dir: &str) {
         let dir = DataDir::new(OsDisk, &self.dir.join(data_dir), None);
         let options = backend::Options::default();
