@@ -205,9 +205,9 @@ pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Re
 
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(RESTORE_BACKUP, "If the cluster has lost its data")?;
-    let mut restore = |names, point: &str| {
+    let mut restore = |names: &str, point: &str| {
         let flags = format!("{point} --bump-revision 2000000000");
-        let substitutions = [("# on m1", names), ("--at 14:29", &flags)];
+        let substitutions = [("# on m1", names), ("--at 14:29", flags.as_str())];
         reader.follow_with(RESTORE_BACKUP, "Restore each member", &substitutions)
     };
     let printed = restore("# on m1", &point)?;
