@@ -89,6 +89,11 @@ fn the_format_with_an_origin_and_an_index_cache_opens_and_completes_its_failover
 }
 
 #[test]
+fn the_format_with_a_confirmed_hash_opens_and_is_not_forced_again() {
+    check("format-4", &["stopped", "killed", "failover", "forced"]);
+}
+
+#[test]
 fn a_branch_with_a_single_child_is_reported_and_then_repaired_by_a_start() {
     for cluster_version in ["3.5", "3.7"] {
         let scratch = unpack("single-child", cluster_version);
