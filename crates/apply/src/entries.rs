@@ -146,7 +146,7 @@ impl Applier {
         }
     }
 
-    /// Whether this member may have proposed the request with this ID. Whoever takes the reply
+    /// Whether this member may have proposed the request with this ID. The reactor of the reply
     /// makes sure by its [entry](Reply::entry).
     pub(crate) fn is_local(&self, id: u64) -> bool {
         // As in etcd, the high 16 bits of a request ID are the low 16 bits of the member ID.

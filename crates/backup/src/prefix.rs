@@ -53,7 +53,7 @@ pub struct PrefixOptions<'a> {
 pub enum Scope {
     /// The keys that are missing.
     MissingKeys,
-    /// The keys that the revision after the point has changed, and nobody has written since.
+    /// The keys that the revision after the point has changed, and that have no later write.
     NextRevision,
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn check_new(password: &str) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Rejects an empty password where it would lock somebody out, since no member accepts it.
+/// Rejects an empty password where it would lock a user out, since no member accepts it.
 pub(crate) fn require(password: &str) -> Result<(), Exit> {
     if password.is_empty() {
         return Err(Exit::arguments(

@@ -33,7 +33,7 @@ struct Deadline {
 /// What a timer counts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Start {
-    /// A former leader's term checkpoint. Nobody can have renewed the lease since.
+    /// A former leader's term checkpoint. The lease cannot have been renewed since.
     Checkpoint,
     /// The election or the grant.
     Unrenewed,

@@ -1,4 +1,4 @@
-//! A scenario in which no leader lasts as long as a TTL. A lease that nobody renews must still
+//! A scenario in which no leader lasts as long as a TTL. A lease without keep-alives must still
 //! expire, and one that is renewed at random times must never expire early.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +17,7 @@ use crate::world::{Action, World};
 /// The event that must occur at least once across many seeds.
 pub const EVENT: &str = "lease expired across leader changes";
 
-/// The TTL of the lease that nobody renews.
+/// The TTL of the lease without keep-alives.
 const TTL: u64 = 20 * SECOND;
 const ABANDONED: i64 = 1;
 /// The lease that is renewed until the other has expired.

@@ -177,7 +177,7 @@ impl Acceptor {
             Identity::read(options, (cert, key), "client")?;
         }
         let authorities = Bundle::read(options)?;
-        // DIFF(etcd): etcd then admits whoever has a certificate of a public CA.
+        // DIFF(etcd): etcd then admits any client with a certificate of a public CA.
         if options.client_cert_auth && authorities.is_none() {
             let text = "client certificates cannot be verified without a CA bundle";
             return Err(Error::Options(text.to_owned()));

@@ -93,7 +93,7 @@ pub(crate) fn resign(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
 /// Changes the value of a leader's key, unless the key was deleted or created again, or does not
 /// lead.
 // DIFF(etcd): etcd also accepts a candidate that waits, creates the key for the revision 0, and
-// moves it to a new lease that nobody renews if the request names none.
+// moves it to a new lease without keep-alives if the request names none.
 async fn proclaim_value(
     client: &Client,
     leader: LeaderKey,

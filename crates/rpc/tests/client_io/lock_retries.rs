@@ -1,4 +1,4 @@
-//! Tests that a lock or an election has one winner, and that a failed call blocks nobody, when
+//! Tests that a lock or an election has one winner, and that a failed call leaves no key, when
 //! writes are delayed and clients try again.
 
 use std::time::Duration;

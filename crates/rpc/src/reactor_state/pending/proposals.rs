@@ -522,7 +522,7 @@ fn is_same_entry(proposed: &[u8], applied: &[u8]) -> bool {
 /// is another.
 #[cold]
 fn take_change_entry(entries: &mut HashMap<CallKey, Bytes>, call: CallKey, applied: &[u8]) -> bool {
-    // A call that has ended has no entry, and nobody gets its reply.
+    // A call that has ended has no entry, and its reply is dropped.
     let is_own = entries.get(&call).is_none_or(|entry| entry == applied);
     if is_own {
         entries.remove(&call);

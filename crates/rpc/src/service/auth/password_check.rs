@@ -41,7 +41,7 @@ impl PasswordCheck {
     }
 }
 
-/// Why a password logs nobody in, even if its hash matches.
+/// Why a password never logs in, even if its hash matches.
 // DIFF(etcd): etcd accepts all of these.
 pub(super) fn defect(password: &str) -> Option<&'static str> {
     if password.is_empty() {

@@ -175,7 +175,7 @@ impl Contender {
         result
     }
 
-    /// Undoes the write of this call, so that its key blocks nobody. What cannot be done at once
+    /// Undoes the write of this call, so that its key does not stay. What cannot be done at once
     /// goes on after the call has ended.
     async fn leave(self) {
         let client = self.client.for_cleanup();
