@@ -30,9 +30,8 @@ impl Hub {
             return;
         }
         for (_, watcher) in &mut self.watchers {
-            // The watcher must not outlive its password, since a member that lags still creates
-            // one for the old password. Nor does a new user of the same name inherit it.
-            if watcher.user.as_ref().is_some_and(|user| users.was_revoked_since(&earlier, user)) {
+            // A new user of the same name does not inherit the watcher.
+            if watcher.user.as_ref().is_some_and(|user| users.was_deleted_since(&earlier, user)) {
                 watcher.user = Some(Arc::default());
             }
             watcher.check_permission(users);

@@ -84,9 +84,8 @@ impl Fixture {
 
     /// Adds a user with a role of the same name, which may read the keys from `a` up to `c`.
     fn add_user(&mut self, name: &str) {
-        let hashed_password = "b2xk".into();
-        let user =
-            pb::AuthUserAddRequest { name: name.into(), hashed_password, ..Default::default() };
+        let options = Some(api::authpb::UserAddOptions { no_password: true });
+        let user = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
         self.change_users(OpRef::AuthUserAdd(&user.encode_to_vec()));
         let role = pb::AuthRoleAddRequest { name: name.into() };
         self.change_users(OpRef::AuthRoleAdd(&role.encode_to_vec()));
@@ -364,27 +363,6 @@ fn a_new_user_does_not_inherit_the_watchers_of_its_name() {
     fixture.put("a", &[1]);
     let responses = fixture.read_all();
     assert_eq!([1, 2].map(|stream| revisions_of(&responses, stream)), [vec![], vec![2]]);
-}
-
-#[test]
-fn a_new_password_ends_the_watchers_from_before_it() {
-    let mut fixture = Fixture::with_users();
-    fixture.watch(user_watch(1, "ann"));
-    fixture.watch(user_watch(2, "bob"));
-    fixture.put("a", &[1]);
-    let change = pb::AuthUserChangePasswordRequest {
-        name: "ann".into(),
-        hashed_password: "bmV3".into(),
-        ..Default::default()
-    };
-    fixture.change_users(OpRef::AuthUserChangePassword(&change.encode_to_vec()));
-    fixture.update_hub_users();
-    fixture.watch(user_watch(3, "ann"));
-    fixture.put("a", &[1]);
-    let responses = fixture.read_all();
-    let received = [1, 2, 3].map(|stream| revisions_of(&responses, stream));
-    assert_eq!(received, [vec![2], vec![2, 3], vec![3]]);
-    assert!(is_denied(&responses, 1));
 }
 
 #[test]

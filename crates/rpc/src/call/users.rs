@@ -140,6 +140,11 @@ impl Users {
         id != CredentialsId::NONE && self.entries.get(id.index as usize).is_some_and(is_token)
     }
 
+    /// Whether the client itself presents a token in this call, as opposed to an internal step.
+    pub(crate) fn presents_token(&self, id: CredentialsId) -> bool {
+        self.credentials(id).is_some_and(|it| matches!(*it, Credentials::Token(_)))
+    }
+
     /// Whether a call's token may come from a login that this member has not applied yet.
     pub(crate) fn is_behind_token(&mut self, id: CredentialsId) -> bool {
         if !self.has_token(id) {

@@ -48,7 +48,9 @@ pub(crate) fn request(
     // A lagging standby keeps its existing watchers, so only new ones are checked against the gate.
     let must_catch_up =
         reactor.has_gate() && is_create(request) && standby::must_catch_up(reactor, call, request)?;
-    if must_catch_up || reactor.users.is_behind_token(call.credentials) {
+    // A watcher outlives its token, so a new password must not be overlooked at its creation.
+    let may_be_revoked = reactor.users.presents_token(call.credentials) && is_create(request);
+    if must_catch_up || may_be_revoked || reactor.users.is_behind_token(call.credentials) {
         return submit::read_request(reactor, call, request, |range| {
             ReadOp::WatchRetry(stream, range)
         });

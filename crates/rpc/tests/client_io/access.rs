@@ -227,6 +227,27 @@ async fn an_old_password_achieves_nothing_at_a_lagging_member() {
 }
 
 #[tokio::test]
+async fn an_old_password_creates_no_watcher_at_a_lagging_member() {
+    for member in [Member::start(), member_with_signed_tokens("lagging-watch")] {
+        let users = Users::enabled(&member).await;
+        let token = authenticate(&users.client, "root").await;
+        let headers = [("token", token.as_str())];
+        let change = pb::AuthUserChangePasswordRequest {
+            name: "root".to_owned(),
+            password: "new".to_owned(),
+            ..Default::default()
+        };
+        member.mock.lag();
+        let path = "/etcdserverpb.Auth/UserChangePassword";
+        assert_eq!(users.client.call_with(path, &headers, frame(&change)).await.code, 0);
+        let mut stream = users.client.open(WATCH, &headers).await;
+        stream.send_bytes(frame_of(&request(WATCH)), false);
+        let response: pb::WatchResponse = stream.next().await.expect("a response");
+        assert!(response.canceled, "{response:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_anonymous_call_achieves_nothing_at_a_member_that_lacks_auth_enable() {
     let member = Member::start();
     let users = Users::enabled(&member).await;
