@@ -33,7 +33,8 @@ pub(super) async fn check(nodes: &[Node], steps: &[Step]) -> Option<Check> {
             Err(reason) => unknown.entry(reason).or_default().push(name),
         }
     }
-    check.unknown.extend(unknown.into_iter().map(|(reason, names)| {
+    check.unknown.extend(unknown.into_iter().map(|(reason, mut names)| {
+        names.sort_unstable();
         format!("{}: {reason}; run `etcdctl doctor config` on each machine", names.join(", "))
     }));
     check.remedy = (!check.problems.is_empty()).then(|| REMEDY.to_owned());
