@@ -29,6 +29,8 @@ const RELEASES: [&str; 3] = ["3.5.37", "3.6.18", "3.7.5"];
 const ROOT: &str = "root";
 /// How grpc-go begins the error for a request that it cannot decode.
 const UNDECODABLE: &str = "grpc: error unmarshalling request";
+/// A member with the default election timeout raises a shorter TTL to this one.
+const TTL_MIN: i64 = 2;
 /// The operations that members propose by themselves, or never.
 const NOT_FROM_CLIENTS: [OpRef<'_>; 5] = [
     OpRef::Range(&[]),
@@ -45,6 +47,8 @@ enum Proposal {
     Same(fn(&'static [u8]) -> OpRef<'static>),
     /// Operations that the member builds.
     Built,
+    /// The same, but only for a key that has won. No generated request names one.
+    Release,
     /// A membership change, with JSON that the member writes. No generated request names a member
     /// or a valid URL.
     Members,
@@ -80,10 +84,10 @@ const METHODS: [(Rpc, Proposal); 34] = [
     (Rpc::ClusterMemberPromote, Proposal::Members),
     (Rpc::ClusterMemberRemove, Proposal::Members),
     (Rpc::Lock, Proposal::Built),
-    (Rpc::LockUnlock, Proposal::Built),
+    (Rpc::LockUnlock, Proposal::Release),
     (Rpc::ElectionCampaign, Proposal::Built),
     (Rpc::ElectionProclaim, Proposal::Built),
-    (Rpc::ElectionResign, Proposal::Built),
+    (Rpc::ElectionResign, Proposal::Release),
     (Rpc::MaintenanceDowngrade, Proposal::Built),
     (Rpc::LeaseGrant, Proposal::Same(OpRef::LeaseGrant)),
     (Rpc::MaintenanceAlarm, Proposal::Same(OpRef::Alarm)),
@@ -283,6 +287,9 @@ fn only_reads(txn: &Value) -> bool {
 /// Compares a request with its operation, except for unknown fields and what the member fills in.
 fn compare(rpc: Rpc, mut requested: Value, mut applied: Value) -> Result<(), String> {
     decoded::drop_unknown(&mut requested);
+    if rpc == Rpc::LeaseGrant && requested["1"].as_u64().map_or(0, u64::cast_signed) < TTL_MIN {
+        requested["1"] = TTL_MIN.into();
+    }
     let filled_in: &[&str] = match rpc {
         // The ID.
         Rpc::LeaseGrant if requested.get("2").is_none() => &["2"],
@@ -316,7 +323,7 @@ fn check_method(samples: &[&Sample], proposal: Proposal) -> Result<(), String> {
         return Err("no request was refused as undecodable".to_owned());
     }
     let is_logged = samples.iter().any(|sample| !sample.entries.is_empty());
-    if !is_logged && !matches!(proposal, Proposal::Members) {
+    if !is_logged && !matches!(proposal, Proposal::Members | Proposal::Release) {
         return Err("no request has reached the log".to_owned());
     }
     Ok(())

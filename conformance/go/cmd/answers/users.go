@@ -205,7 +205,7 @@ func permissions(s *story) {
 }
 
 func keyRange(key, end string) *pb.RangeRequest {
-	return &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end), KeysOnly: true}
+	return &pb.RangeRequest{Key: []byte(key), RangeEnd: []byte(end)}
 }
 
 // everything sends each kind of request except user management.
