@@ -174,13 +174,17 @@ impl World {
         if self.has_etcd() && self.nodes.iter().any(lacks_proof) {
             return Some(ETCD_MEMBER_LIMITATION);
         }
-        if self.is_tied() { Some(self.tie_limitation()) } else { None }
+        // A leader that runs etcd knows of no tie.
+        let is_tied = self.is_tied() || self.nodes.iter().any(|host| host.standing().is_tied());
+        is_tied.then(|| self.tie_limitation())
     }
 
-    /// Wipes the corrupted members, as the log message advises.
+    /// Wipes the corrupted members, as the log message advises. So it does with a learner in a tie,
+    /// which cannot be promoted, and would keep the slot that a replacement needs.
     fn wipe_corrupted(&mut self) {
         for node in 0..self.nodes.len() {
-            if self.nodes[node].has_silent_corruption() {
+            let is_tied_learner = self.nodes[node].standing().is_tied() && !self.is_voter(node);
+            if is_tied_learner || self.nodes[node].has_silent_corruption() {
                 self.wipe_disk(node);
                 self.after(0, Action::Boot(node));
             }
