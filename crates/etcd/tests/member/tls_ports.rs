@@ -142,8 +142,12 @@ fn members_of_a_cluster_speak_tls_to_each_other() {
         assert_eq!(keys[0].version, 3);
     }
     for server in servers {
-        let end = server.terminate();
-        assert!(!end.log().contains("rejected connection"), "{}", end.log());
+        let log = server.terminate().log();
+        // A member that has stopped before this one may have left a handshake unfinished.
+        let is_cut_short =
+            |line: &str| ["reset by peer", "Broken pipe", "EOF"].iter().any(|it| line.contains(it));
+        let mut rejections = log.lines().filter(|line| line.contains("rejected connection"));
+        assert!(rejections.all(is_cut_short), "{log}");
     }
 }
 
