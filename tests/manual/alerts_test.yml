@@ -120,6 +120,66 @@ tests:
           - {labels: '{alertname="EtcdCorrupt"}', value: 1}
       - {expr: *firing, eval_time: 4m, exp_samples: []}
 
+  - name: a disk fills, its member exits, and returns with a larger disk
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_disk_available_bytes{job="etcd", instance="m1"}', values: 65e6x4 63e6 stale _x23 1e9x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 1}
+      - {expr: *firing, eval_time: 32m, exp_samples: []}
+
+  - name: auto-free lives on the free pages of its database
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_disk_available_bytes{job="etcd", instance="m1"}', values: 30e6x5}
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m1"}', values: 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+
+  - name: two full disks stop writes for a while, and neither the quota nor the clients are blamed
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m1"}', values: 1x20 0x10}
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m2"}', values: 1x20 0x10}
+      - {series: 'etcd_server_disk_available_bytes{job="etcd", instance="m1"}', values: 0x20 1e9x10}
+      - {series: 'etcd_debugging_server_alarms{job="etcd", instance="m3", server_id="1", alarm_type="NOSPACE"}', values: 1x20 0x10}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="m1"}', values: 10x31}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="m1"}', values: 100x31}
+      - {series: 'grpc_server_handled_total{job="etcd", instance="m3", grpc_service="etcdserverpb.KV", grpc_code="OK"}', values: 0+100x31}
+      - {series: 'grpc_server_handled_total{job="etcd", instance="m3", grpc_service="etcdserverpb.KV", grpc_code="ResourceExhausted"}', values: 0+100x20 2000x10}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="m1", type="Put", le="1.024"}', values: 0x31}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="m1", type="Put", le="+Inf"}', values: 0+10x20 200x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 2}
+      - {expr: 'ALERTS{alertstate="pending"}', eval_time: 3m, exp_samples: []}
+      - {expr: *firing, eval_time: 23m, exp_samples: []}
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  - name: a disk is full, and a database is at its quota
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m1"}', values: 1x2}
+      - {series: 'etcd_debugging_server_alarms{job="etcd", instance="m1", server_id="2", alarm_type="NOSPACE"}', values: 1x2}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="m2"}', values: 100x2}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="m2"}', values: 100x2}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 1}
+          - {labels: '{alertname="EtcdNoSpace"}', value: 1}
+
   - name: a standby has other data, and is removed
     interval: 1m
     input_series:
@@ -332,6 +392,22 @@ tests:
           - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
       - expr: *firing
         eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
+
+  - name: a certificate for one day has eight hours left, then five, then two
+    interval: 1m
+    input_series:
+      - {series: 'etcd_tls_certificate_expiration_timestamp_seconds{job="etcd", instance="m1"}', values: 28800 18000 7200}
+      - {series: 'etcd_tls_certificate_lifetime_seconds{job="etcd", instance="m1"}', values: 86400x2}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 0m, exp_samples: []}
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="EtcdCertificateExpiresSoon"}', value: 1}
+      - expr: *firing
+        eval_time: 2m
         exp_samples:
           - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
 
