@@ -119,6 +119,9 @@ impl CaseRunner {
                 if cases.iter().any(|case| case.has_name("moving") || case.has_name("upgrade")) {
                     tools.release("3.5.37")?;
                 }
+                if cases.iter().any(|case| case.has_name("moving")) {
+                    tools.release("3.6.18")?;
+                }
                 if cases.iter().any(|case| case.has_name("upgrade")) {
                     tools.our_releases()?;
                 }

@@ -10,6 +10,7 @@ mod apiserver;
 mod go;
 mod reads;
 mod restarts;
+mod restore;
 mod rig;
 mod space;
 mod standby;
@@ -42,6 +43,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("tenants", space::tenants),
     ("auto-free", space::auto_free),
     ("restarts", restarts::run),
+    ("restore", restore::run),
 ];
 
 struct Options {
@@ -55,6 +57,7 @@ struct Setup {
     /// The server under test.
     quorate: PathBuf,
     etcdctl: PathBuf,
+    etcdutl: PathBuf,
     apiserver: PathBuf,
     certificates: Certificates,
     /// The number of objects in the scenario `restarts`.
@@ -83,6 +86,7 @@ fn run(Options { quorate, count, only }: Options) -> Result<bool, String> {
     if SCENARIOS.iter().any(|(name, _)| is_selected(name)) {
         let setup = Setup {
             etcdctl: our_tool("etcdctl", &quorate, has_explicit_binary)?,
+            etcdutl: our_tool("etcdutl", &quorate, has_explicit_binary)?,
             quorate,
             apiserver: go::build("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver")?,
             certificates: Certificates::make(&work.join("certificates"))?,
