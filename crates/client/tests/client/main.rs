@@ -13,6 +13,7 @@ mod lease;
 mod limits;
 mod listener;
 mod mock_auth_server;
+mod model;
 mod operator;
 mod ownership;
 mod security;

@@ -1,0 +1,106 @@
+//! Transfers between accounts keep their total, and a serializable transaction sees that total in
+//! each of its runs.
+
+use std::cell::Cell;
+
+use client::concurrency::{Isolation, Stm, StmTxn};
+use client::{Bytes, Result};
+use futures_util::future::{join_all, try_join_all};
+
+use super::{Actor, check, drop_at};
+
+const ACCOUNTS: [&str; 3] = ["a", "a/1", "a1"];
+const TRANSFERS: usize = 8;
+const ISOLATIONS: [Isolation; 3] =
+    [Isolation::SerializableSnapshot, Isolation::Serializable, Isolation::RepeatableReads];
+
+fn number(value: Option<Bytes>) -> i64 {
+    value.map_or(0, |value| String::from_utf8_lossy(&value).parse().expect("a number"))
+}
+
+async fn add(txn: &StmTxn, key: &str, amount: i64) -> Result<()> {
+    txn.put(key, (number(txn.get(key).await?) + amount).to_string());
+    Ok(())
+}
+
+/// Reads all accounts, at the same time or one after the other, and returns their total.
+async fn audit(actor: &Actor, txn: &StmTxn) -> Result<i64> {
+    if actor.below(2) == 0 {
+        let read = async |key| {
+            actor.pause().await;
+            txn.get(key).await
+        };
+        return Ok(try_join_all(ACCOUNTS.map(read)).await?.into_iter().map(number).sum());
+    }
+    let mut total = 0;
+    for key in ACCOUNTS.iter().cycle().skip(actor.below(3)).take(ACCOUNTS.len()) {
+        total += number(txn.get(*key).await?);
+    }
+    Ok(total)
+}
+
+/// Each request goes to a random member, which may lag behind.
+#[test]
+fn transactions_are_atomic_and_isolated() {
+    check(3, 0..6, async |world| {
+        let seed = world.seed;
+        let isolation = ISOLATIONS[seed as usize % 3];
+        let acknowledged = Cell::new(0);
+        let actors = world.actors(3).await;
+        let transfer = async |actor: &Actor, txn: StmTxn| {
+            if actor.below(2) == 0 {
+                let total = audit(actor, &txn).await?;
+                let is_consistent = total == 0 || isolation == Isolation::RepeatableReads;
+                assert!(is_consistent, "seed {seed}: a run sees the total {total}");
+            }
+            let from = actor.below(3);
+            add(&txn, ACCOUNTS[from], -1).await?;
+            add(&txn, ACCOUNTS[(from + 1) % 3], 1).await?;
+            add(&txn, "transfers", 1).await
+        };
+        let work = async |actor: &Actor| {
+            for _ in 0..TRANSFERS {
+                let stm = Stm::new(&actor.client).isolation(isolation);
+                match actor.maybe_drop(stm.run(|txn| transfer(actor, txn))).await {
+                    Some(Ok(_)) => acknowledged.update(|count| count + 1),
+                    Some(Err(error)) => {
+                        let is_injected =
+                            error.may_have_taken_effect() || error.is(api::Error::Corrupt);
+                        assert!(is_injected, "seed {seed}: {error}");
+                    }
+                    None => {}
+                }
+            }
+            actor.link.heal().await;
+        };
+        join_all(actors.iter().map(work)).await;
+        let stored = world.direct.get("a").prefix().await.expect("get").kvs;
+        assert_eq!(stored.into_iter().map(|kv| number(Some(kv.value))).sum::<i64>(), 0);
+        let transfers = world.direct.get("transfers").await.expect("get").kvs.pop();
+        let transfers = number(transfers.map(|kv| kv.value)) as usize;
+        let possible = acknowledged.get()..=actors.len() * TRANSFERS;
+        assert!(possible.contains(&transfers), "seed {seed}: {transfers} of {possible:?}");
+    });
+}
+
+#[test]
+fn a_transaction_that_is_dropped_at_any_point_is_atomic() {
+    check(1, 0..1, async |world| {
+        let actor = world.actor().await;
+        for point in 0.. {
+            let transfer = Stm::new(&actor.client).run(|txn| async move {
+                add(&txn, "a", -1).await?;
+                add(&txn, "a1", 1).await
+            });
+            let result = drop_at(point, transfer).await;
+            actor.link.heal().await;
+            let stored = world.direct.get("a").prefix().await.expect("get").kvs;
+            let total: i64 = stored.into_iter().map(|kv| number(Some(kv.value))).sum();
+            assert_eq!(total, 0, "point {point}");
+            if let Some(result) = result {
+                result.expect("a commit");
+                return;
+            }
+        }
+    });
+}
