@@ -224,7 +224,8 @@ impl World {
         let standing = self.nodes[node].standing();
         let step = |world: &Self, task: &mut ComparisonTask, view: LocalView<'_>| {
             let finished = world.step_comparison(node, standing, task, view);
-            let is_idle = task.round.is_none() && task.comparator.is_idle(view.uptime);
+            let idle_time = task.comparator.idle_time(view.uptime);
+            let is_idle = task.round.is_none() && idle_time >= Duration::from_nanos(IDLE_INTERVAL);
             (is_idle && finished.is_none(), finished)
         };
         let Some((is_idle, finished)) = self.with_comparisons(node, step) else { return };

@@ -27,6 +27,8 @@ const HASHED_BYTES_PER_SEC: u64 = 256 << 10;
 const SMALL_BYTES: u64 = 4 << 20;
 /// The time that the other members get to finish a compaction of a small database.
 const COMPACTION_DELAY: Duration = Duration::from_secs(5);
+/// How soon a member without a verdict notices that its peers have changed.
+const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum delay before a comparison is repeated.
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// How many times that delay doubles while the member waits for a verdict.
@@ -216,11 +218,18 @@ impl Comparator {
         &self.dissenters
     }
 
-    /// Whether no comparison is due within a second, unless the member's state changes.
+    /// How long the owner may sleep before the next poll, unless a snapshot or an objection arrives.
+    ///
+    /// While a retry is pending, polls must notice the peers that connect. Otherwise they only look
+    /// for compactions, whose comparison is delayed anyway.
     #[must_use]
-    pub fn is_idle(&self, uptime: Duration) -> bool {
+    pub fn idle_time(&self, uptime: Duration) -> Duration {
+        if self.has_ended() {
+            return PEER_POLL_INTERVAL;
+        }
         let due_at = self.compaction_due_at.map_or(self.due_at, |at| at.min(self.due_at));
-        self.has_ended() || due_at > uptime + Duration::from_secs(1)
+        let longest = if self.retries > 0 { PEER_POLL_INTERVAL } else { COMPACTION_DELAY };
+        due_at.saturating_sub(uptime).min(longest)
     }
 
     fn has_ended(&self) -> bool {

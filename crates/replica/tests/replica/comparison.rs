@@ -408,6 +408,31 @@ fn a_large_database_is_hashed_rarely_and_never_by_etcd() {
 }
 
 #[test]
+fn a_confirmed_member_sleeps_longer_than_one_that_waits_for_its_peers() {
+    let cluster = &cluster();
+    let polls_in_an_hour = |peers: &[(u64, u32)]| {
+        let mut comparator = Comparator::default();
+        let mut now = Duration::ZERO;
+        let mut polls = 0;
+        while now < Duration::from_secs(3600) {
+            with_view(cluster, 0, |view| {
+                let view = LocalView { uptime: now, ..view };
+                if let Some(purpose) = comparator.poll(view) {
+                    comparator.finish(purpose, Some(&comparison(peers)), view);
+                }
+            });
+            let idle_time = comparator.idle_time(now);
+            assert!(!idle_time.is_zero(), "at {now:?}");
+            now += idle_time;
+            polls += 1;
+        }
+        polls
+    };
+    assert_eq!(polls_in_an_hour(&[(2, 7), (3, 7)]), 3600 / 5);
+    assert!(polls_in_an_hour(&[]) >= 3600);
+}
+
+#[test]
 fn a_member_among_those_of_etcd_stops_retrying() {
     let database = Database::new();
     let cluster = &cluster();

@@ -27,10 +27,8 @@ use crate::peers::hedging::is_connected;
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
-/// How often the comparator is polled shortly before a comparison.
+/// How often a member whose comparison is due looks for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often it is polled otherwise.
-const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a failure to write the marker is logged again.
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -44,8 +42,8 @@ pub(crate) async fn run(mut comparer: Comparer) {
             let comparison = comparer.compare(purpose).await;
             comparer.finish(purpose, comparison.as_ref()).await;
         }
-        let is_idle = comparer.comparator.is_idle(comparer.started_at.elapsed());
-        let interval = if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
+        let interval =
+            comparer.comparator.idle_time(comparer.started_at.elapsed()).max(POLL_INTERVAL);
         let _ = timeout(interval, comparer.requests.findings.news.notified()).await;
     }
 }
