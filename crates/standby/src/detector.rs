@@ -435,7 +435,12 @@ impl FailoverDetector {
             !round.sightings.local_urls.contains(&voter_report.url)
                 && local_cluster.voters().any(|voter| voter.peer_urls.contains(&voter_report.url))
         };
-        let earlier_report = self.voter_report.take().filter(is_only_unreachable);
+        let undone_id = (self.successor.as_ref())
+            .filter(|stored| stored.is_undone(local_cluster, &round.sightings.local_urls))
+            .map(|stored| stored.cluster_id);
+        // A voter that is out of reach cannot withdraw its report of an abandoned failover.
+        let earlier_report = (self.voter_report.take())
+            .filter(|report| is_only_unreachable(report) && undone_id != Some(report.successor_id));
         self.voter_report = round
             .voter_report
             .or(earlier_report)
@@ -445,8 +450,7 @@ impl FailoverDetector {
         // have left.
         let is_unfenced = !self.is_superseded(local_cluster);
         let is_obsolete = |stored: &Successor| {
-            stored.is_undone(local_cluster, &round.sightings.local_urls)
-                || (is_unfenced && !stored.has_member_of(local_cluster))
+            undone_id.is_some() || (is_unfenced && !stored.has_member_of(local_cluster))
         };
         let earlier_successor = self.successor.take().filter(|stored| !is_obsolete(stored));
         let earlier_successor = earlier_successor.filter(|_| round.successors.is_empty());

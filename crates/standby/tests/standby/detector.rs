@@ -355,6 +355,22 @@ fn a_standby_trusts_a_voter_for_as_long_as_that_knows_of_a_successor() {
     assert!(!scenario.is_superseded());
 }
 
+#[test]
+fn an_abandoned_failover_ends_only_its_own_report_by_a_voter_that_is_gone() {
+    for (reported, stays_fenced) in [(new_id(), false), (successor_id(OLD, u64::MAX), true)] {
+        let mut scenario = Scenario::new(4, old());
+        let report = MembersResponse { cluster: old(), successor: Some(reported) };
+        scenario.answers.insert(url(1), report);
+        scenario.run(2, listing(new_id(), &[2, 3, 4], &[]));
+        scenario.round();
+        assert!(scenario.is_superseded());
+        scenario.answers.clear();
+        scenario.run(3, old());
+        scenario.round();
+        assert_eq!(scenario.is_superseded(), stays_fenced);
+    }
+}
+
 /// The member 4, which knows of a switchover from 1 to the members 2 to 4.
 fn announced(local: Cluster) -> Scenario {
     let members = |ids: &[u64]| ids.iter().map(|id| MemberEntry::from(member(*id))).collect();
