@@ -331,13 +331,17 @@ impl WatcherState {
     fn deliver_events(
         &mut self,
         header: pb::ResponseHeader,
-        events: Vec<Event>,
+        mut events: Vec<Event>,
         is_fragment: bool,
     ) -> bool {
         let start_revision = self.request.start_revision;
         let mod_revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        self.fragments
-            .extend(events.into_iter().filter(|event| mod_revision(event) >= start_revision));
+        events.retain(|event| mod_revision(event) >= start_revision);
+        if self.fragments.is_empty() {
+            self.fragments = events;
+        } else {
+            self.fragments.append(&mut events);
+        }
         if is_fragment {
             return true;
         }
