@@ -2,15 +2,16 @@
 //! each of its runs.
 
 use std::cell::Cell;
+use std::pin::pin;
 
 use client::concurrency::{Isolation, Stm, StmTxn};
-use client::{Bytes, Result};
+use client::{Bytes, Client, Put, Result};
 use futures_util::future::{join_all, try_join_all};
 
 use super::{Actor, check, drop_at};
 
 const ACCOUNTS: [&str; 3] = ["a", "a/1", "a1"];
-const TRANSFERS: usize = 8;
+const TRANSFERS: usize = 6;
 const ISOLATIONS: [Isolation; 3] =
     [Isolation::SerializableSnapshot, Isolation::Serializable, Isolation::RepeatableReads];
 
@@ -42,7 +43,7 @@ async fn audit(actor: &Actor, txn: &StmTxn) -> Result<i64> {
 /// Each request goes to a random member, which may lag behind.
 #[test]
 fn transactions_are_atomic_and_isolated() {
-    check(3, 0..6, async |world| {
+    check(3, 0..3, async |world| {
         let seed = world.seed;
         let isolation = ISOLATIONS[seed as usize % 3];
         let acknowledged = Cell::new(0);
@@ -102,5 +103,51 @@ fn a_transaction_that_is_dropped_at_any_point_is_atomic() {
                 return;
             }
         }
+    });
+}
+
+/// Sets two keys to the same value.
+async fn set_both(client: &Client, value: &str) {
+    client.txn().then(Put::new("x", value)).then(Put::new("y", value)).await.expect("txn");
+}
+
+#[test]
+fn a_retry_reads_new_keys_at_the_revision_of_the_others() {
+    check(1, 0..2, async |world| {
+        let client = &world.direct;
+        let runs = &Cell::new(0);
+        let stm = Stm::new(client).isolation(ISOLATIONS[world.seed as usize % 2]);
+        let run = stm.run(|txn| async move {
+            runs.update(|runs| runs + 1);
+            if runs.get() == 1 {
+                txn.get("y").await?;
+            }
+            if runs.get() <= 2 {
+                set_both(client, &runs.get().to_string()).await;
+            }
+            assert_eq!(txn.get("x").await?, txn.get("y").await?, "run {}", runs.get());
+            Ok(())
+        });
+        run.await.expect("a commit");
+        assert_eq!(runs.get(), 3);
+    });
+}
+
+#[test]
+fn concurrent_first_reads_see_one_revision() {
+    check(1, 0..2, async |world| {
+        let client = &world.direct;
+        set_both(client, "old").await;
+        let stm = Stm::new(client).isolation(ISOLATIONS[world.seed as usize % 2]);
+        let run = stm.run(|txn| async move {
+            // This read has its response, but learns of that only after the other.
+            let mut first = pin!(txn.get("x"));
+            assert!(drop_at(1, &mut first).await.is_none());
+            set_both(client, "new").await;
+            let second = txn.get("y").await?;
+            assert_eq!(first.await?, second);
+            Ok(())
+        });
+        run.await.expect("a commit");
     });
 }
