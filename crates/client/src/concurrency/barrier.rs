@@ -4,11 +4,11 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 
 use super::Session;
-use super::key::{CreatedKey, retry_transient, wait_delete, wait_event};
+use super::key::{CreatedKey, first_kv, retry_transient, wait_delete, wait_event};
+use super::key_set::KeySet;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::op::{Compare, Comparison, Put};
-use crate::watch::KeyValue;
+use crate::op::{Compare, Comparison, Delete, Get, Put, Txn};
 use crate::{GetResponse, SortOrder, SortTarget};
 
 /// A barrier. Everything that waits for it continues when it is released.
@@ -51,25 +51,29 @@ impl Barrier {
     }
 
     /// Waits until the barrier is released, even if connections break and the history is compacted.
+    /// It also returns if the barrier is held again right after that.
     ///
     /// The future can be dropped, and the method called again.
     ///
     /// # Errors
     /// If a request fails.
     pub async fn wait(&self) -> Result<()> {
+        let mut held_since = None;
         loop {
             let response = self.client.get(self.key.clone()).await?;
-            if response.kvs.is_empty() {
+            let Some(kv) = response.kvs.first() else { return Ok(()) };
+            // If the key is another one by now, the barrier was released in between.
+            if *held_since.get_or_insert(kv.create_revision) != kv.create_revision
+                || wait_delete(&self.client, self.key.clone(), response.header().revision).await?
+            {
                 return Ok(());
             }
-            let read_revision = response.header().revision;
-            wait_delete(&self.client, self.key.clone(), read_revision).await?;
         }
     }
 }
 
 /// A barrier for a fixed number of participants, which wait for each other when they enter and when
-/// they leave.
+/// they leave. It can be used for any number of rounds.
 #[derive(Debug)]
 pub struct DoubleBarrier {
     session: Session,
@@ -77,6 +81,9 @@ pub struct DoubleBarrier {
     participant_count: usize,
     /// The key of this participant, while it is inside.
     participant_key: Option<CreatedKey>,
+    /// The revision at which the last round of this participant was complete. Newer keys belong to
+    /// the next round.
+    ready_revision: i64,
 }
 
 impl DoubleBarrier {
@@ -88,6 +95,7 @@ impl DoubleBarrier {
             key: key.to_owned(),
             participant_count: count,
             participant_key: None,
+            ready_revision: i64::MAX,
         }
     }
 
@@ -101,12 +109,11 @@ impl DoubleBarrier {
 
     /// Returns the participants that are inside, in the order in which they entered.
     async fn participants(&self) -> Result<GetResponse> {
-        let client = self.session.client();
-        let participants = || {
-            let waiters = client.get(self.waiters_prefix()).prefix();
-            waiters.sort(SortTarget::Create, SortOrder::Ascend)
-        };
-        retry_transient(client, participants).await
+        let waiters = KeySet::numbered(&self.waiters_prefix());
+        let get = self.session.client().get(waiters.prefix()).prefix();
+        let mut response = get.sort(SortTarget::Create, SortOrder::Ascend).await?;
+        response.kvs.retain(|kv| waiters.contains(&kv.key));
+        Ok(response)
     }
 
     /// Enters, and waits until all participants have entered, as long as the session lives.
@@ -120,77 +127,98 @@ impl DoubleBarrier {
     pub async fn enter(&mut self) -> Result<()> {
         // This participant must not count twice.
         self.delete_participant_key().await?;
-        let client = self.session.client();
-        let waiters = client.get(self.waiters_prefix()).prefix().count_only().await?;
-        if usize::try_from(waiters.count).is_ok_and(|count| count >= self.participant_count) {
+        if self.participants().await?.kvs.len() >= self.participant_count {
             return Err(Error::TooManyClients);
         }
         let (attempt, create_revision) =
             self.session.enqueue_unique_key(&self.waiters_prefix()).await?;
-        let participants = self.session.while_alive(self.participants()).await?;
+        let participants = retry_transient(self.session.client(), || self.participants());
+        let participants = self.session.while_alive(participants).await?;
         let last = participants.kvs.get(self.participant_count.saturating_sub(1));
         if last.is_some_and(|last| create_revision > last.create_revision) {
             attempt.leave().await;
             return Err(Error::TooManyClients);
         }
-        if last.is_some_and(|last| create_revision == last.create_revision) {
-            client.put(self.ready_key(), "").await?;
+        let created = CreatedKey { key: attempt.key().clone(), create_revision };
+        self.ready_revision = if last.is_some_and(|last| create_revision == last.create_revision) {
+            self.session.while_alive(self.report_ready(&created)).await?
         } else {
-            self.session.while_alive(self.wait_ready(create_revision)).await?;
-        }
-        self.participant_key = Some(CreatedKey { key: attempt.key().clone(), create_revision });
+            self.session.while_alive(self.wait_ready(create_revision)).await?
+        };
+        self.participant_key = Some(created);
         attempt.hold(create_revision);
         Ok(())
     }
 
-    /// Waits until the last participant has reported that all are inside. It entered after revision
-    /// `start_revision`.
-    async fn wait_ready(&self, mut start_revision: i64) -> Result<()> {
+    /// Reports as the last participant that all are inside, and returns the revision of that. The
+    /// conditions keep a late request from letting the next round in.
+    async fn report_ready(&self, CreatedKey { key, create_revision }: &CreatedKey) -> Result<i64> {
         let client = self.session.client();
-        let entered_at = start_revision;
+        let report = Txn::new()
+            .when(Compare::create_revision(key.clone(), Comparison::Equal, *create_revision))
+            .when(Compare::mod_revision(self.ready_key(), Comparison::Less, *create_revision))
+            .then(Put::new(self.ready_key(), ""))
+            .otherwise(Get::new(self.ready_key()));
+        let response = retry_transient(client, || client.txn_idempotent(report.clone())).await?;
+        if response.succeeded {
+            return Ok(response.header().revision);
+        }
+        let reported_at = first_kv(&response, 0).map(|kv| kv.mod_revision);
+        reported_at.filter(|revision| revision > create_revision).ok_or(Error::SessionExpired)
+    }
+
+    /// Waits until the last participant has reported that all are inside, and returns the revision
+    /// of that. It comes after `entered_at`.
+    async fn wait_ready(&self, entered_at: i64) -> Result<i64> {
+        let client = self.session.client();
+        let mut start_revision = entered_at;
         loop {
             let ready = || {
                 let watch = client.watch(self.ready_key()).start_revision(start_revision);
-                wait_event(watch, EventType::Put)
+                wait_event(watch, EventType::Put, |_| true)
             };
-            if retry_transient(client, ready).await?.is_some() {
-                return Ok(());
+            if let Some(kv) = retry_transient(client, ready).await? {
+                return Ok(kv.mod_revision);
             }
             let response = retry_transient(client, || client.get(self.ready_key())).await?;
-            if response.kvs.first().is_some_and(|kv| kv.mod_revision >= entered_at) {
-                return Ok(());
+            if let Some(kv) = response.kvs.first().filter(|kv| kv.mod_revision >= entered_at) {
+                return Ok(kv.mod_revision);
             }
             start_revision = response.header().revision.saturating_add(1);
         }
     }
 
-    /// Leaves, and waits until all have left.
+    /// Leaves, and waits until all participants of this round have left.
     ///
     /// The future can be dropped, and the method called again.
     ///
     /// # Errors
     /// If a request fails.
     pub async fn leave(&mut self) -> Result<()> {
+        let client = self.session.client().clone();
         loop {
-            let participants = self.participants().await?;
-            let read_revision = participants.header().revision;
-            let by_revision = |kv: &&KeyValue| kv.mod_revision;
-            let lowest = participants.kvs.iter().min_by_key(by_revision);
-            let highest = participants.kvs.iter().max_by_key(by_revision);
-            let (Some(lowest), Some(highest)) = (lowest, highest) else { return Ok(()) };
-            let is_lowest =
-                self.participant_key.as_ref().is_some_and(|created| created.key == lowest.key);
-            if is_lowest && participants.kvs.len() == 1 {
-                self.session.client().delete(self.ready_key()).await?;
+            let mut participants = retry_transient(&client, || self.participants()).await?;
+            // DIFF(etcd): clientv3 also waits for those that have entered again, which wait for it.
+            participants.kvs.retain(|kv| kv.create_revision < self.ready_revision);
+            let (Some(first), Some(last)) = (participants.kvs.first(), participants.kvs.last())
+            else {
+                return Ok(());
+            };
+            let is_first = self.participant_key.as_ref().is_some_and(|own| own.key == first.key);
+            if is_first && participants.kvs.len() == 1 {
+                let is_this_round =
+                    Compare::mod_revision(self.ready_key(), Comparison::Equal, self.ready_revision);
+                let reset = Txn::new().when(is_this_round).then(Delete::new(self.ready_key()));
+                client.txn_idempotent(reset).await?;
                 return self.delete_participant_key().await;
             }
             // The participant that entered first waits for the last. The others leave, and wait for
             // the first.
-            let other = if is_lowest { highest } else { lowest };
-            if !is_lowest {
+            let other = if is_first { last } else { first };
+            if !is_first {
                 self.delete_participant_key().await?;
             }
-            wait_delete(self.session.client(), other.key.clone(), read_revision).await?;
+            wait_delete(&client, other.key.clone(), participants.header().revision).await?;
         }
     }
 

@@ -5,8 +5,11 @@
 //! not fix the order in which the members respond, so a failure may need several runs to recur.
 //! `MODEL_SEEDS=100..200` runs other seeds. No check depends on how long something takes.
 
+mod barriers;
 mod interrupt;
 mod link;
+mod locks;
+mod queues;
 mod stm;
 
 use std::cell::RefCell;

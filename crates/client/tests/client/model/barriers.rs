@@ -1,0 +1,130 @@
+//! No client passes a barrier too early, and each passes it in each round.
+
+use std::cell::Cell;
+
+use api::service::Rpc;
+use client::Error;
+use client::concurrency::{Barrier, DoubleBarrier};
+use futures_util::FutureExt as _;
+use futures_util::future::{join_all, select_all};
+
+use super::link::Fault;
+use super::{Actor, check, drop_at};
+use crate::support::{count, wait_for_keys};
+
+const PARTICIPANTS: usize = 3;
+const ROUNDS: usize = 3;
+
+#[test]
+fn a_release_ends_each_wait_although_the_barrier_is_held_again() {
+    check(1, 0..2, async |world| {
+        let seed = world.seed;
+        let barrier = Barrier::new(&world.direct, "b");
+        let neighbour = Barrier::new(&world.direct, "b/1");
+        barrier.hold().await.expect("hold");
+        for _ in 0..ROUNDS {
+            let is_released = Cell::new(false);
+            let actors = world.actors(2).await;
+            let wait = async |actor: &Actor| {
+                let barrier = Barrier::new(&actor.client, "b");
+                while let Err(error) = barrier.wait().await {
+                    assert!(error.is(api::Error::Corrupt), "seed {seed}: {error}");
+                    // The release may be under way, and a new call would wait for the next.
+                    if actor.link.first_watch().now_or_never().is_some() {
+                        return;
+                    }
+                }
+                assert!(is_released.get(), "seed {seed}: a wait ends before the release");
+            };
+            let release = async {
+                join_all(actors.iter().map(|actor| actor.link.first_watch())).await;
+                neighbour.hold().await.expect("hold");
+                neighbour.release().await.expect("release");
+                is_released.set(true);
+                barrier.release().await.expect("release");
+                barrier.hold().await.expect("hold");
+                let revision = world.direct.get("b").await.expect("get").header().revision;
+                // Another run may have compacted more.
+                let _ = world.direct.compact(revision, false).await;
+            };
+            tokio::join!(join_all(actors.iter().map(wait)), release);
+        }
+    });
+}
+
+#[test]
+fn participants_enter_and_leave_together_in_each_round() {
+    check(1, 0..2, async |world| {
+        let seed = world.seed;
+        // The keys of this barrier begin like those of the other.
+        let mut neighbour = DoubleBarrier::new(&world.session().await, "d/waiters/1", 1);
+        neighbour.enter().await.expect("enter");
+        let enter_calls = Cell::new(0);
+        let leave_calls = Cell::new(0);
+        let participate = async |_| {
+            let actor = world.actor().await;
+            let delays = [Fault::None, Fault::DelayRequest, Fault::DelayResponse];
+            for rpc in [Rpc::KvRange, Rpc::KvTxn] {
+                actor.link.inject(rpc, (0..10 * ROUNDS).map(|_| delays[actor.below(3)]));
+            }
+            let mut barrier = DoubleBarrier::new(&actor.session().await, "d", PARTICIPANTS);
+            for round in 1..=ROUNDS {
+                enter_calls.update(|calls| calls + 1);
+                barrier.enter().await.expect("enter");
+                assert!(enter_calls.get() >= round * PARTICIPANTS, "seed {seed}: enters early");
+                actor.pause().await;
+                leave_calls.update(|calls| calls + 1);
+                actor.maybe_drop(barrier.leave()).await;
+                barrier.leave().await.expect("leave");
+                assert!(leave_calls.get() >= round * PARTICIPANTS, "seed {seed}: leaves early");
+            }
+        };
+        join_all((0..PARTICIPANTS).map(participate)).await;
+        neighbour.leave().await.expect("leave");
+        assert_eq!(count(&world.direct, "").await, 0, "seed {seed}");
+    });
+}
+
+/// A participant whose `enter` fails may have been counted, so the rounds are not the same for all.
+#[test]
+fn no_fault_blocks_a_double_barrier() {
+    check(1, 0..2, async |world| {
+        let actors = world.actors(PARTICIPANTS).await;
+        let participate = async |actor: &Actor| {
+            let mut barrier = DoubleBarrier::new(&actor.session().await, "d", PARTICIPANTS);
+            for _ in 0..ROUNDS {
+                while !matches!(actor.maybe_drop(barrier.enter()).await, Some(Ok(()))) {}
+                while !matches!(actor.maybe_drop(barrier.leave()).await, Some(Ok(()))) {}
+            }
+        };
+        select_all(actors.iter().map(participate).map(Box::pin)).await;
+    });
+}
+
+#[test]
+fn a_participant_that_is_dropped_at_any_point_does_not_count() {
+    check(1, 0..1, async |world| {
+        let actor = world.actor().await;
+        let session = actor.session().await;
+        for point in 0.. {
+            let name = format!("d{point}");
+            let mut first = DoubleBarrier::new(&world.session().await, &name, 2);
+            let mut last = DoubleBarrier::new(&session, &name, 2);
+            let waiters = format!("{name}/waiters/");
+            let entering = tokio::spawn(async move { first.enter().await });
+            wait_for_keys(&world.direct, &waiters, 1).await;
+            let result = drop_at(point, last.enter()).await;
+            actor.settle(&name).await;
+            let keys = count(&world.direct, &waiters).await;
+            assert_eq!(keys, 1 + i64::from(result.is_some()), "point {point}");
+            if let Some(result) = result {
+                result.expect("enter");
+                entering.await.expect("a task").expect("enter");
+                let mut third = DoubleBarrier::new(&session, &name, 2);
+                assert!(matches!(third.enter().await, Err(Error::TooManyClients)));
+                return;
+            }
+            entering.abort();
+        }
+    });
+}
