@@ -10,6 +10,7 @@ mod http;
 mod kv;
 mod layers;
 mod lease;
+mod leasing;
 mod limits;
 mod listener;
 mod mock_auth_server;
