@@ -7,6 +7,7 @@
 
 mod barriers;
 mod interrupt;
+mod leasing;
 mod link;
 mod locks;
 mod queues;
