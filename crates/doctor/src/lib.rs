@@ -24,7 +24,7 @@ pub use gather::certificates::common_name_at;
 pub use gather::command_line::command_line;
 pub use no_space::{alarm_cause, no_space_causes};
 pub use releases::{Releases, observed_conditions, query_auth_condition};
-pub use report::{Finding, NotChecked, Report, Severity};
+pub use report::{Finding, NotChecked, Report, Severity, Verdict};
 pub use state::parse_alarm;
 pub use text::{comment, member_line};
 pub use v2::v2_keys;

@@ -6,7 +6,7 @@ mod view;
 
 use std::time::Duration;
 
-use ::doctor::{Check, Options, Report, Severity};
+use ::doctor::{Check, Options, Report, Verdict};
 use client::Client;
 use cobra::{Command, Flag, Kind};
 
@@ -149,10 +149,10 @@ fn print_report(session: &Session, report: &Report, summary: &str) -> Result<(),
 }
 
 fn exit_code(report: &Report) -> u8 {
-    match report.findings.iter().map(|finding| finding.severity).max() {
-        Some(Severity::Critical) => CRITICAL,
-        Some(Severity::Warning) => WARNING,
-        _ if report.not_checked.iter().any(|check| !check.skipped) => UNKNOWN,
-        Some(Severity::Info) | None => OK,
+    match report.verdict() {
+        Verdict::Critical => CRITICAL,
+        Verdict::Warning => WARNING,
+        Verdict::Unknown => UNKNOWN,
+        Verdict::Ok => OK,
     }
 }
