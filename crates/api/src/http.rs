@@ -54,6 +54,7 @@ endpoints! {
         Busy = "/debug/busy",
         Settings = "/debug/settings",
         SelfHeal = "/debug/self-heal",
+        Backup = "/debug/backup",
         Standby = "/standby",
     }
 }

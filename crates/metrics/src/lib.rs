@@ -5,6 +5,7 @@
 //! [`ProcessCollector`] and an [`ExpiryCollector`] to their own registry. The tools parse a
 //! member's `/metrics` response with [`Readings`].
 
+pub mod backups;
 mod calls;
 mod expiry;
 mod family;

@@ -6,6 +6,7 @@
 
 mod access;
 mod admin;
+mod backup;
 mod body;
 mod busy;
 mod checks;
@@ -265,6 +266,7 @@ impl Shared {
                 return admin::read(self, request, &remote, async { self_heal::handle(self) })
                     .await;
             }
+            ClientEndpoint::Backup => return backup::handle(self, request, remote).await,
             ClientEndpoint::Standby => return standby::handle(self, request, remote).await,
             ClientEndpoint::Metrics => return scrape::handle(self, request.headers()).await,
             _ if request.method() != Method::GET => return method_not_allowed("GET"),
@@ -349,6 +351,7 @@ fn requirement_of(endpoint: ClientEndpoint, method: &Method) -> Requirement {
         | ClientEndpoint::ReadyNonLearner => Requirement::Service,
         ClientEndpoint::Settings
         | ClientEndpoint::SelfHeal
+        | ClientEndpoint::Backup
         | ClientEndpoint::Standby
         | ClientEndpoint::Metrics
         | ClientEndpoint::Version

@@ -100,6 +100,7 @@ fn is_served(endpoint: ClientEndpoint, port: Port) -> bool {
         | ClientEndpoint::Vars
         | ClientEndpoint::Busy
         | ClientEndpoint::Settings
+        | ClientEndpoint::Backup
         | ClientEndpoint::Standby
         | ClientEndpoint::SelfHeal => port != Port::Metrics,
     }
