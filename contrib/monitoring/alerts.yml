@@ -279,19 +279,49 @@ groups:
 
   - name: etcd-backup
     rules:
+      # The processes of one job share a store. One is active, and the others are spares.
       - alert: EtcdBackupBehind
         expr: |
-          etcd_backup_healthy == 0 or up{job=~"backup|.*etcd.*backup.*"} == 0
-            or (count by (job, namespace, service) (last_over_time(up{job=~"backup|.*etcd.*backup.*"}[1d])) unless on (job, namespace, service) up)
+          (etcd_backup_healthy == 0 unless etcd_backup_active == 0)
+            or on (job, namespace, service) (
+              count by (job, namespace, service) (last_over_time(up{job=~"backup|.*etcd.*backup.*"}[1d]))
+                unless on (job, namespace, service) etcd_backup_healthy == 1
+            )
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "The backup of {{ or $labels.instance $labels.service }} is behind, or the backup process is down. Its /health and its log have the reason."
+          summary: "The backup of {{ or $labels.instance $labels.service $labels.job }} is behind, or no backup process runs. Its /health and its log have the reason."
           runbook_url: docs/tasks/alerts.md#etcdbackupbehind
 
-      # The window covers two of the hourly prunes.
+      - alert: EtcdBackupSpareDown
+        expr: |
+          (up{job=~"backup|.*etcd.*backup.*"} == 0 or (etcd_backup_healthy == 0 and etcd_backup_active == 0))
+            and on (job, namespace, service) etcd_backup_healthy == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup process {{ $labels.instance }} is down or cannot take over, while another is healthy. Read its log."
+          runbook_url: docs/tasks/alerts.md#etcdbackupsparedown
+
+      - alert: EtcdBackupVerificationFailed
+        expr: max by (job, namespace, service, kind) (etcd_backup_verification_failed) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last verification of the kind {{ $labels.kind }} has failed for {{ or $labels.service $labels.job }}. Run `etcdutl backup verify`."
+          runbook_url: docs/tasks/alerts.md#etcdbackupverificationfailed
+
+      - alert: EtcdBackupNotVerified
+        expr: max by (job, namespace, service) (etcd_backup_unverified_seconds) > 2 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of {{ or $labels.service $labels.job }} has not been verified for two days. Check the daily `etcdutl backup verify`."
+          runbook_url: docs/tasks/alerts.md#etcdbackupnotverified
+
+      # Each window covers two attempts. Prunes, merges and hash checks are hourly, and the rest is retried within ten minutes.
       - alert: EtcdBackupFailures
-        expr: increase(etcd_backup_failures_total[90m]) > 0
+        expr: |
+          increase(etcd_backup_failures_total{kind=~"retention|merge|dispute"}[90m]) > 0
+            or increase(etcd_backup_failures_total[20m]) > 0
         for: 2h
         labels: {severity: warning}
         annotations:
@@ -300,7 +330,7 @@ groups:
 
       # The number is 0 until a backup process that starts has found its timeline.
       - alert: EtcdBackupNewTimeline
-        expr: etcd_backup_timeline > min_over_time((etcd_backup_timeline > 0)[1h:1m])
+        expr: etcd_backup_timeline > min_over_time((etcd_backup_timeline > 0)[1h:1m]) unless etcd_backup_active == 0
         labels: {severity: warning}
         annotations:
           summary: "The backup of {{ $labels.instance }} has begun a new timeline. `etcdutl backup list` has the reason."

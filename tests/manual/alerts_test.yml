@@ -445,6 +445,92 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdBackupFailures"}', value: 1}
 
+  - name: two reconnections of the backup, each of which fails some requests
+    interval: 1m
+    input_series:
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="cluster"}', values: 0x9 3x44 7x180}
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="base"}', values: 0x9 1x44 2x180}
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="store"}', values: 0x9 1x84 2x140}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+      - {expr: *firing, eval_time: 131m, exp_samples: []}
+      - {expr: *firing, eval_time: 140m, exp_samples: []}
+      - {expr: *firing, eval_time: 3h, exp_samples: []}
+
+  - name: the backup keeps losing its connection
+    interval: 1m
+    input_series:
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="cluster"}', values: 0+1x150}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+      - expr: *firing
+        eval_time: 140m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupFailures"}', value: 1}
+
+  - name: a spare takes over from a backup process that stays down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd-backup", instance="a"}', values: 1x4 0x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="a"}', values: 1x4 stale}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="a"}', values: 1x4 stale}
+      - {series: 'up{job="etcd-backup", instance="b"}', values: 1x25}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="b"}', values: 1x4 0 1x19}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="b"}', values: 0x5 1x19}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupSpareDown"}', value: 1}
+
+  - name: the active backup process has lost a base, which its spare does not see
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd-backup", instance="a"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="a"}', values: 0x20}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="a"}', values: 1x20}
+      - {series: 'up{job="etcd-backup", instance="b"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="b"}', values: 1x20}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="b"}', values: 0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupBehind"}', value: 1}
+
+  - name: no backup process can take over
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd-backup", instance="a"}', values: 0x20}
+      - {series: 'up{job="etcd-backup", instance="b"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="b"}', values: 0x20}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="b"}', values: 0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupBehind"}', value: 1}
+
+  - name: a verification fails and is repeated, and later none runs
+    interval: 1m
+    input_series:
+      - {series: 'etcd_backup_verification_failed{job="etcd-backup", instance="a", kind="restore"}', values: 0x4 1x4 0x20}
+      - {series: 'etcd_backup_verification_failed{job="etcd-backup", instance="b", kind="restore"}', values: 0x4 1x4 0x20}
+      - {series: 'etcd_backup_unverified_seconds{job="etcd-backup", instance="a"}', values: 86400x4 0x14 172860x9}
+      - {series: 'etcd_backup_unverified_seconds{job="etcd-backup", instance="b"}', values: 86400x4 0x14 172860x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupVerificationFailed"}', value: 1}
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupNotVerified"}', value: 1}
+
   - name: the backup process starts, and later begins a timeline
     interval: 1m
     input_series:
@@ -502,6 +588,7 @@ tests:
       - {series: 'up{job="etcd", namespace="b", instance="m2"}', values: 1x20}
       - {series: 'etcd_server_has_leader{job="etcd", namespace="b", instance="m2"}', values: 1x20}
       - {series: 'up{job="backup", namespace="b", instance="c"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="backup", namespace="b", instance="c"}', values: 1x20}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m
