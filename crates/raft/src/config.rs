@@ -42,7 +42,7 @@ pub struct Config {
     /// Heartbeat interval of a leader.
     pub heartbeat_tick: u32,
     /// Index of the last entry that the application applied before a restart. Entries up to it are
-    /// not passed to the application again.
+    /// not passed to the application again, so the stored configuration must include their changes.
     pub applied: u64,
     /// Deliver storage work as messages instead of through `Ready` and `advance`.
     ///
@@ -75,7 +75,7 @@ pub struct Config {
     pub disable_proposal_forwarding: bool,
     /// A leader appends configuration changes without checking them against the current
     /// configuration. This is for applications that check changes themselves; an impossible change
-    /// fails when it is applied.
+    /// fails when it is applied. A change of the voters must still be applied before the next.
     pub disable_conf_change_validation: bool,
     /// A leader that is removed or demoted to a learner becomes a follower.
     pub step_down_on_removal: bool,
@@ -182,6 +182,21 @@ pub enum ConfigError {
     /// learner.
     #[error("stored config contradicts itself: {0}")]
     ConfStateNotEquivalent(String),
+    /// The storage has no configuration, and its log does not begin with one either.
+    #[error("the storage has entries but no config; store the config that the cluster began with")]
+    ConfStateMissing,
+    /// The entries that the application has applied or compacted may have changed the stored
+    /// configuration, so the member could win an election with outdated voters.
+    #[error(
+        "the stored config at index {index} may lack changes up to the applied index {applied}; \
+         store a snapshot at that index before the start"
+    )]
+    ConfStateOutdated {
+        /// The [index of the stored configuration](crate::Storage::conf_state_index).
+        index: u64,
+        /// [`Config::applied`], or the index of the last compacted entry.
+        applied: u64,
+    },
     /// The stored commit index or `applied` is outside the stored log.
     #[error("{id:x} {name} {index} is out of range [{low}, {high}]")]
     OutOfRange {

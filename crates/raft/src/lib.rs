@@ -46,7 +46,8 @@
 //!    is still writing: thesis §10.2.1.)
 //! 3. Replace the state machine's state with `snapshot`, then apply `committed_entries`. Pass
 //!    what [`Entry::decode_conf_change`] finds in them to [`RawNode::apply_conf_change`]. Then
-//!    respond to the clients and reads whose index is applied.
+//!    respond to the clients and reads whose index is applied. This step may also be finished after
+//!    the next, for example on another thread.
 //! 4. Pass the `Ready` back to [`RawNode::advance`].
 //!
 //! One `Ready` contains the work of all calls since the previous one, so many proposals can share
@@ -145,9 +146,10 @@
 //!
 //! # Invalid input
 //!
-//! Mistakes that a peer or client can make are returned as an [`Error`]. Mistakes that only your
-//! own application can make (a storage that returns entries other than those it was given, an
-//! `advance` without a `Ready`) cause a panic whose message names the broken rule.
+//! Mistakes that a peer or client can make are returned as an [`Error`]. So is a restart, a
+//! compaction or a configuration change that would be unsafe. A storage that returns entries other
+//! than those it was given, or an `advance` without a `Ready`, causes a panic whose message names
+//! the broken rule.
 //! `tests/raft/bad_input.rs` has an example of each.
 //!
 //! Differences from etcd's library are marked `DIFF(etcd)` in the source. None changes the output

@@ -26,7 +26,7 @@ pub(crate) struct RaftLog<S> {
     /// Highest index known to be on a quorum's stable storage.
     pub(crate) committed: u64,
     /// Highest index passed to the application.
-    applying: u64,
+    pub(crate) applying: u64,
     /// Highest index applied.
     pub(crate) applied: u64,
     /// Limit on the encoded size of entries that are passed to the application but not applied.
@@ -254,6 +254,7 @@ impl<S: Storage> RaftLog<S> {
             self.committed
         );
         self.applying = index;
+        self.storage.retain_after(index);
         self.applying_size = self.applying_size.saturating_add(size);
         // If the limit left committed entries out, pause even though it is not quite reached.
         // Otherwise the next batch could be a single small entry.
@@ -286,10 +287,11 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
-    /// Whether a committed entry that is not applied yet changes the configuration.
-    pub(crate) fn has_unapplied_conf_changes(&self) -> bool {
-        let mut lo = self.applied + 1;
-        let hi = self.committed + 1;
+    /// Returns the entries of `(after, last]` that change the configuration.
+    pub(crate) fn conf_changes(&self, after: u64, last: u64) -> Vec<Entry> {
+        let mut changes = Vec::new();
+        let mut lo = after + 1;
+        let hi = last + 1;
         // read in pages, so that a long backlog is never in memory as a whole
         while lo < hi {
             let entries = match self.slice(lo, hi, self.applying_size_max) {
@@ -299,12 +301,10 @@ impl<S: Storage> RaftLog<S> {
                 }
             };
             assert!(!entries.is_empty(), "got 0 entries in [{lo}, {hi})");
-            if entries.iter().any(|entry| entry.entry_type.is_conf_change()) {
-                return true;
-            }
             lo += entries.len() as u64;
+            changes.extend(entries.into_iter().filter(|entry| entry.entry_type.is_conf_change()));
         }
-        false
+        changes
     }
 
     // ---- handing out for persistence ----

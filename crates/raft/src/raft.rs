@@ -6,6 +6,7 @@ mod follower;
 mod leader;
 mod membership;
 mod outbox;
+mod pending_changes;
 mod reads;
 mod role;
 mod storage_acks;
@@ -32,6 +33,7 @@ pub(crate) use storage_acks::EntrySizes;
 pub(crate) use validate::validate_proposal;
 
 use outbox::Outbox;
+use pending_changes::PendingChanges;
 use timers::Timers;
 
 /// The state of a leader, except the progress of its followers.
@@ -46,8 +48,8 @@ struct LeaderState {
     /// Payload of the entries that this leader has appended and that are not applied yet. It may be
     /// too low, because entries of earlier terms are subtracted as well when they are applied.
     uncommitted_size: u64,
-    /// For each follower whose last snapshot did not list it, the index of that snapshot. This is
-    /// only reported to the application; the algorithm does not read it.
+    /// For each follower that cannot catch up with the storage's snapshot, the index that it must
+    /// reach. This is only reported to the application; the algorithm does not read it.
     outdated_snapshots: BTreeMap<u64, u64>,
 }
 
@@ -62,6 +64,9 @@ pub(crate) struct Raft<S> {
     is_learner: bool,
     pub(crate) log: RaftLog<S>,
     pub(crate) trk: ProgressTracker,
+    pub(crate) pending_changes: PendingChanges,
+    /// The configuration as the application knows it, until it stores the leader's snapshot.
+    trk_before_snapshot: Option<ProgressTracker>,
     pub(crate) outbox: Outbox,
     pub(crate) read_states: Vec<ReadState>,
     read_only: ReadOnly,
@@ -99,6 +104,8 @@ impl<S: Storage> Raft<S> {
             is_learner: false,
             log: RaftLog::new(storage, config.max_committed_size_per_ready),
             trk: ProgressTracker::new(config.max_inflight_msgs, config.max_inflight_bytes),
+            pending_changes: PendingChanges::default(),
+            trk_before_snapshot: None,
             outbox: Outbox { id: config.id, ..Outbox::default() },
             read_states: Vec::new(),
             read_only: ReadOnly::new(config.read_only_option),
@@ -142,7 +149,9 @@ impl<S: Storage> Raft<S> {
             }
             Err(ConfigError::OutOfRange { id, name, index, low, high })
         };
-        if !hard_state.is_empty() {
+        // As in etcd, a cluster that starts from a snapshot of term 1 holds its first election in
+        // that term.
+        if !hard_state.is_empty() || last.term > 1 {
             // A crash can keep a snapshot or entries without the hard state that follows them. The
             // content of a snapshot is committed, and the member has not voted in the later term.
             //
@@ -159,9 +168,13 @@ impl<S: Storage> Raft<S> {
             self.vote = vote;
         }
         if self.config.applied > 0 {
-            check("applied", self.config.applied, self.log.applied, self.log.committed)?;
+            check("applied", self.config.applied, self.log.applied, last.index)?;
+            // The stored commit index may be lower, because it is not always fsynced.
+            self.log.commit_to(self.config.applied);
             self.log.applied_to(self.config.applied, 0);
         }
+        self.check_stored_config()?;
+        self.log.storage.retain_after(self.log.applied);
         self.become_follower(self.term, NONE);
         if self.logger.is_enabled(crate::Level::Info) {
             let voters = self.trk.config.voters.ids();

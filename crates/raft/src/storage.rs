@@ -18,6 +18,12 @@ pub enum StorageError {
     /// The storage already has a snapshot that is as new or newer.
     #[error("requested index is older than the existing snapshot")]
     SnapOutOfDate,
+    /// Raft has not passed the entry at this index to the application yet.
+    #[error("requested index is not applied yet")]
+    NotApplied,
+    /// A snapshot was requested without a configuration, although that may have changed.
+    #[error("the config has changed since the last snapshot; pass the result of apply_conf_change")]
+    ConfStateMissing,
     /// A snapshot is still being created; Raft retries later.
     #[error("snapshot is temporarily unavailable")]
     SnapshotTemporarilyUnavailable,
@@ -34,6 +40,18 @@ pub trait Storage {
     /// Returns the hard state and the configuration saved before the last stop, or defaults at the
     /// first startup. Called once, at startup.
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError>;
+
+    /// Returns the index at which the configuration of [`initial_state`](Self::initial_state) was
+    /// current, or `None` if the storage always saves it together with the applied index. Called
+    /// once, at startup. By default, a configuration that equals the snapshot's has its index.
+    fn conf_state_index(&self) -> Option<u64> {
+        if self.last_index() == 0 {
+            return Some(0);
+        }
+        let (_, conf_state) = self.initial_state().ok()?;
+        let metadata = self.snapshot().ok()?.metadata;
+        metadata.conf_state.is_equivalent(&conf_state).then_some(metadata.index)
+    }
 
     /// Returns the entries of `[lo, hi)` from `lo` on: as many as fit into `max_size` encoded
     /// bytes, but at least one.
@@ -63,6 +81,10 @@ pub trait Storage {
     fn is_loaded(&self, _index: u64) -> bool {
         true
     }
+
+    /// Raft calls this when it has passed the entries up to `index` to the application. It still
+    /// needs the later ones, so the storage should refuse to compact them.
+    fn retain_after(&mut self, _index: u64) {}
 }
 
 /// Returns the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least
@@ -88,6 +110,8 @@ pub struct MemoryStorage {
     dummy_entry: EntryId,
     /// Invariant: `entries[i].index == dummy_entry.index + 1 + i`.
     entries: VecDeque<Entry>,
+    /// The last index that the application can have applied; see [`Storage::retain_after`].
+    applied_max: u64,
 }
 
 impl Default for MemoryStorage {
@@ -104,6 +128,7 @@ impl MemoryStorage {
             snapshot: Snapshot::default(),
             dummy_entry: EntryId::default(),
             entries: VecDeque::new(),
+            applied_max: u64::MAX,
         }
     }
 
@@ -126,12 +151,12 @@ impl MemoryStorage {
         Ok(())
     }
 
-    /// Creates a snapshot at `index`, which must be in the log. `conf_state` is the last result of
-    /// `apply_conf_change`, or `None` if the configuration has not changed since the last snapshot.
-    /// The error is `SnapOutOfDate` unless `index` is after the current snapshot's.
+    /// Creates a snapshot at the applied entry `index`. `conf_state` is the last result of
+    /// `apply_conf_change`, or `None` if there is no such entry since the last snapshot.
     ///
-    /// # Panics
-    /// If `index` is after the last entry.
+    /// # Errors
+    /// `SnapOutOfDate` unless `index` is after the current snapshot's, `ConfStateMissing` for a
+    /// wrong `None`, and those of [`compact`](Self::compact).
     pub fn create_snapshot(
         &mut self,
         index: u64,
@@ -141,9 +166,11 @@ impl MemoryStorage {
         if index <= self.snapshot.metadata.index {
             return Err(StorageError::SnapOutOfDate);
         }
-        let last = self.last_index();
-        assert!(index <= last, "snapshot {index} is out of bound lastindex({last})");
-        self.snapshot.metadata.term = self.term(index)?;
+        let term = self.applied_term(index)?;
+        if conf_state.is_none() && self.may_change_config(index) {
+            return Err(StorageError::ConfStateMissing);
+        }
+        self.snapshot.metadata.term = term;
         self.snapshot.metadata.index = index;
         if let Some(conf_state) = conf_state {
             self.snapshot.metadata.conf_state = conf_state;
@@ -152,18 +179,31 @@ impl MemoryStorage {
         Ok(&self.snapshot)
     }
 
-    /// Discards the entries up to and including `index`, which must be applied. The error is
-    /// `Compacted` if they are already gone.
+    /// Whether an entry after the snapshot and up to `index` may be a configuration change.
+    fn may_change_config(&self, index: u64) -> bool {
+        let compacted = self.dummy_entry.index;
+        let Some(start) = self.snapshot.metadata.index.checked_sub(compacted) else { return true };
+        let mut entries = self.entries.range(start as usize..(index - compacted) as usize);
+        entries.any(|entry| entry.entry_type.is_conf_change())
+    }
+
+    /// Returns the term of an entry that the application has applied.
+    fn applied_term(&self, index: u64) -> Result<u64, StorageError> {
+        let term = self.term(index)?;
+        if index > self.applied_max { Err(StorageError::NotApplied) } else { Ok(term) }
+    }
+
+    /// Discards the entries up to and including `index`. A follower that needs them waits until
+    /// there is a snapshot that covers them.
     ///
-    /// # Panics
-    /// If `index` is after the last entry.
+    /// # Errors
+    /// `Compacted` if they are already gone, `Unavailable` if `index` is after the last entry, and
+    /// `NotApplied` if Raft has yet to pass that entry to the application.
     pub fn compact(&mut self, index: u64) -> Result<(), StorageError> {
         if index <= self.dummy_entry.index {
             return Err(StorageError::Compacted);
         }
-        let last = self.last_index();
-        assert!(index <= last, "compact {index} is out of bound lastindex({last})");
-        let term = self.term(index)?;
+        let term = self.applied_term(index)?;
         self.entries.drain(..(index - self.dummy_entry.index) as usize);
         self.dummy_entry = EntryId { term, index };
         Ok(())
@@ -222,5 +262,9 @@ impl Storage for MemoryStorage {
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
         Ok(self.snapshot.clone())
+    }
+
+    fn retain_after(&mut self, index: u64) {
+        self.applied_max = index;
     }
 }

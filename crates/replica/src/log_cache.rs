@@ -225,6 +225,11 @@ impl Storage for LogCache {
         Ok((self.hard_state, self.snapshot.metadata.conf_state.clone()))
     }
 
+    /// The configuration is read from the backend, which commits it with the applied index.
+    fn conf_state_index(&self) -> Option<u64> {
+        None
+    }
+
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {
         if !self.is_evicted(lo) {
             return self.in_memory.entries(lo, hi, max_size);

@@ -56,7 +56,7 @@ impl<S: Storage> Raft<S> {
             return;
         }
         // The member might win with the votes of an outdated configuration.
-        if self.log.has_unapplied_conf_changes() {
+        if self.has_unapplied_conf_changes() {
             log_line!(
                 self.logger,
                 Warning,

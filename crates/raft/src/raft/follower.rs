@@ -11,6 +11,7 @@ use crate::status::StateType;
 use crate::storage::Storage;
 
 use super::election::Campaign;
+use super::membership::omits_initial_members;
 
 impl<S: Storage> Raft<S> {
     pub(super) fn step_follower(&mut self, m: Message) -> Result<(), Error> {
@@ -20,6 +21,9 @@ impl<S: Storage> Raft<S> {
             MessageType::Prop => return self.forward_proposal(m),
             MessageType::App => {
                 self.record_leader_contact(m.from);
+                if omits_initial_members(&m.entries) && self.trk.config.voters.incoming.is_empty() {
+                    return Err(Error::SnapshotRequired);
+                }
                 self.handle_append(m);
             }
             MessageType::Heartbeat => {
@@ -233,6 +237,10 @@ impl<S: Storage> Raft<S> {
         if !restored.conf_state().is_equivalent(conf_state) {
             return Err("configuration contradicts itself");
         }
+        if self.log.storage.first_index() > self.pending_changes.snapshot_index {
+            self.trk_before_snapshot = Some(self.trk.clone());
+        }
+        self.pending_changes.snapshot_index = index;
         self.log.restore(snapshot, &mut self.logger);
         self.trk = self.trk.cleared();
         self.switch_to_config(restored.config, restored.progress);

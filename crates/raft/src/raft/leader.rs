@@ -1,5 +1,6 @@
 //! Leaders: replication, commitment, reads and leadership transfer.
 
+use super::membership::omits_initial_members;
 use super::{EntrySizes, Raft};
 use crate::config::NONE;
 use crate::describe::describe_conf_change;
@@ -90,26 +91,37 @@ impl<S: Storage> Raft<S> {
     /// Whether a configuration change may go into the log at `index`.
     ///
     /// The check is a best effort, because the current configuration reflects only applied entries.
-    /// The one strict rule, a single change at a time, is enforced by `pending_conf_index`.
+    /// The one strict rule is a single change of the voters at a time.
     fn admit_conf_change(&mut self, entry: &Entry, index: u64) -> bool {
         let change = entry.decode_conf_change().ok().flatten();
         let change = change.expect("validated before it is stepped");
         let pending_conf_index = self.leader_state.pending_conf_index;
         let is_joint = self.trk.config.voters.is_joint();
-        let leaves_joint = change.changes.is_empty();
         let failed_check = if pending_conf_index > self.log.applied {
             format!(
                 "possible unapplied conf change at index {pending_conf_index} (applied to {})",
                 self.log.applied
             )
-        } else if is_joint && !leaves_joint {
+        } else if self.pending_changes.awaited().len() > 0 {
+            let index = self.pending_changes.last_index;
+            format!("the conf change at index {index} was not passed to apply_conf_change")
+        } else if is_joint && !change.is_leave_joint() {
+            // DIFF(etcd): etcd admits an empty change that enters a joint configuration again.
             "must transition out of joint config first".to_owned()
-        } else if !is_joint && leaves_joint {
+        } else if !is_joint && change.changes.is_empty() {
             "not in joint state; refusing empty conf change".to_owned()
         } else {
             String::new()
         };
-        if !failed_check.is_empty() && !self.config.disable_conf_change_validation {
+        // An earlier change of the same proposal is not in the log yet.
+        //
+        // DIFF(etcd): without validation, etcd admits any number of changes of the voters.
+        let is_exempt = || {
+            self.config.disable_conf_change_validation
+                && pending_conf_index <= self.log.last_index()
+                && !self.may_voters_change()
+        };
+        if !failed_check.is_empty() && !is_exempt() {
             log_line!(
                 self.logger,
                 Info,
@@ -239,6 +251,9 @@ impl<S: Storage> Raft<S> {
         if entries.is_empty() && !send_if_empty {
             return false;
         }
+        if omits_initial_members(&entries) && self.log.snapshot().is_ok_and(|s| !s.is_empty()) {
+            return self.maybe_send_snapshot(to);
+        }
         let commit = self.log.committed;
         progress.sent_entries(entries.len(), EntrySizes::of(&entries).payload);
         // One empty append is enough to find out whether the entries are worth loading.
@@ -288,9 +303,26 @@ impl<S: Storage> Raft<S> {
             }
             Err(error) => panic!("storage failed to return a snapshot: {error}"),
         };
-        assert!(!snapshot.is_empty(), "need non-empty snapshot");
         let index = snapshot.metadata.index;
         let term = snapshot.metadata.term;
+        let compacted = self.log.first_index() - 1;
+        let outdated = &mut self.leader_state.outdated_snapshots;
+        // DIFF(etcd): etcd panics.
+        if snapshot.is_empty() {
+            if outdated.insert(to, compacted).is_none() {
+                log_line!(
+                    self.logger,
+                    Warning,
+                    "{id:x} has compacted entries that {to:x} needs; take a snapshot"
+                );
+            }
+            return false;
+        }
+        if snapshot.metadata.conf_state.contains(to) && index >= compacted {
+            outdated.remove(&to);
+        } else {
+            outdated.insert(to, index.max(compacted));
+        }
         log_line!(
             self.logger,
             Debug,
@@ -304,11 +336,6 @@ impl<S: Storage> Raft<S> {
             Debug,
             "{id:x} paused sending replication messages to {to:x} [{progress}]"
         );
-        if snapshot.metadata.conf_state.contains(to) {
-            self.leader_state.outdated_snapshots.remove(&to);
-        } else {
-            self.leader_state.outdated_snapshots.insert(to, index);
-        }
         self.send(Message {
             msg_type: MessageType::Snap,
             to,
@@ -318,7 +345,7 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Returns the followers whose last snapshot did not list them, and that are still behind it.
+    /// Returns the followers for which the last snapshot was of no use, and that are still behind.
     pub(crate) fn members_needing_newer_snapshot(&self) -> Vec<u64> {
         let is_behind =
             |id, index| self.trk.progress.get(id).is_some_and(|p| p.match_index < index);

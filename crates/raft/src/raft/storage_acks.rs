@@ -5,7 +5,6 @@ use super::Raft;
 use crate::entry_id::EntryId;
 use crate::logger::log_line;
 use crate::pb::{Entry, MessageType, Snapshot};
-use crate::status::StateType;
 use crate::storage::Storage;
 
 /// The total size of some entries in bytes.
@@ -53,6 +52,8 @@ impl<S: Storage> Raft<S> {
 
     pub(super) fn applied_snapshot(&mut self, snapshot: Option<&Snapshot>) {
         if let Some(snapshot) = snapshot {
+            // With asynchronous writes, the application skips the entries before the snapshot.
+            self.pending_changes.discard_to(snapshot.metadata.index);
             self.applied_snapshot_at(snapshot.metadata.index);
         }
     }
@@ -71,11 +72,6 @@ impl<S: Storage> Raft<S> {
     pub(super) fn applied_to(&mut self, index: u64, size: u64) {
         let applied = index.max(self.log.applied);
         self.log.applied_to(applied, size);
-        if self.state == StateType::Leader
-            && self.trk.config.auto_leave
-            && applied >= self.leader_state.pending_conf_index
-        {
-            self.leave_joint_automatically();
-        }
+        self.maybe_leave_joint();
     }
 }

@@ -129,6 +129,7 @@ impl<S: Storage> RawNode<S> {
         }
         let raft = &mut self.raft;
         raft.log.accept_unstable();
+        raft.pending_changes.extend(&ready.committed_entries);
         if let Some(last) = ready.committed_entries.last() {
             raft.log.accept_applying(last.index, sizes.encoded, !self.async_storage_writes);
         }
@@ -137,7 +138,8 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Acknowledges that all work in `ready` is done. `ready` is passed back only to reuse its
-    /// memory, so fields may have been moved out of it.
+    /// memory, so fields may have been moved out of it. The application may also apply the snapshot
+    /// and the committed entries later, as long as it keeps their order.
     ///
     /// # Panics
     /// If there is no `Ready` to acknowledge, or with `async_storage_writes`.

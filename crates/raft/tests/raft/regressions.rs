@@ -8,7 +8,7 @@ use raft::{
     SnapshotStatus, StateType, Storage,
 };
 
-use crate::persist;
+use crate::{commit_change, persist};
 
 type Node = RawNode<MemoryStorage>;
 
@@ -282,6 +282,8 @@ fn a_waiting_read_is_served_when_a_smaller_quorum_has_confirmed_it() {
             node.step(message(MessageType::VoteResp, from, 2)).expect("a vote");
         }
         (2..=count).for_each(|from| acknowledge(&mut node, from, 11));
+        let change = raft::ConfChange { change_type, node_id: count, ..Default::default() };
+        commit_change(&mut node, &change.to_v2());
         node.read_index(Bytes::from_static(b"read"));
         let context = drain_ready(&mut node).0.remove(0).context;
         // One response is missing for a quorum.
@@ -290,7 +292,6 @@ fn a_waiting_read_is_served_when_a_smaller_quorum_has_confirmed_it() {
             node.step(Message { context: context.clone(), ..response }).expect("a response");
         }
         assert_eq!(drain_ready(&mut node).1, []);
-        let change = raft::ConfChange { change_type, node_id: count, ..Default::default() };
         node.apply_conf_change(&change.to_v2()).expect("a valid change");
         let has_smaller_quorum = count % 2 == 0;
         assert_eq!(drain_ready(&mut node).1.len(), usize::from(has_smaller_quorum), "{change:?}");
@@ -356,6 +357,7 @@ fn a_removed_leader_needs_the_only_voter_to_confirm_a_read() {
     acknowledge(&mut node, 2, 11);
     let change_type = raft::ConfChangeType::RemoveNode;
     let removal = raft::ConfChange { change_type, node_id: 1, ..Default::default() };
+    commit_change(&mut node, &removal.to_v2());
     node.apply_conf_change(&removal.to_v2()).expect("a valid change");
     node.read_index(Bytes::from_static(b"read"));
     let (mut messages, reads) = drain_ready(&mut node);
