@@ -338,7 +338,8 @@ fn log_failed_launch(err: &LaunchError, advice: &str) {
     if !matches!(err, LaunchError::Corrupt(_)) {
         error!(error = text.as_str(), "bootstrap failed");
     }
-    error!(level = "fatal", error = text.as_str(), advice, "discovery failed");
+    // DIFF(etcd): etcd's message is "discovery failed", whatever the cause is.
+    error!(level = "fatal", error = text.as_str(), advice, "failed to start");
 }
 
 /// Lets the member run until a signal arrives or it is removed from its cluster, and then stops it.
