@@ -4,6 +4,7 @@
 pub(crate) mod certificates;
 pub(crate) mod command_line;
 mod hashes;
+mod reviews;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -55,12 +56,15 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let auth_condition = auth_condition(client, versioned).await;
     let forced = member_list.iter().map(|member| command_line::id_if_forced(client, member));
     let forced_by_flag = join_all(forced).await.into_iter().flatten().collect();
+    let reviews = reviews::gather(client, member_list, options).await;
     ClusterState {
         endpoints,
         cluster_id,
         members,
         hashes,
         tls_listeners,
+        own_certificates: certificates::own(client),
+        reviews,
         v2_keys,
         forced_by_flag,
         auth_condition,

@@ -13,6 +13,7 @@ mod releases;
 mod report;
 mod state;
 mod text;
+mod thresholds;
 mod v2;
 
 use std::collections::BTreeSet;

@@ -12,6 +12,7 @@ mod crash;
 mod debug_endpoints;
 mod discovery;
 mod disk;
+mod doctor;
 mod downgrade;
 mod embedded;
 mod emptied;
