@@ -14,10 +14,17 @@ use crate::store::Store;
 
 /// The pause between two background examinations.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The checks that run only on request. They make each member read its database, may append to the
-/// Raft log, or leave an aborted handshake in the members' logs.
-const ON_REQUEST: [Check; 4] =
-    [Check::Hashes, Check::Versions, Check::Certificates, Check::PeerCertificates];
+/// The checks that run only on request. They make each member read its database or its TLS files,
+/// may append to the Raft log, or leave an aborted handshake in the members' logs.
+const ON_REQUEST: [Check; 7] = [
+    Check::Hashes,
+    Check::Versions,
+    Check::Protection,
+    Check::Settings,
+    Check::Restart,
+    Check::Certificates,
+    Check::PeerCertificates,
+];
 
 #[derive(Debug)]
 pub(crate) struct Doctor {
