@@ -34,7 +34,7 @@ fn compare_raft() -> Result {
         ("openraft", "on-openraft", &[]),
     ];
     print_head("µs for each commit", &libraries);
-    for (name, writers, entries) in [("1 writer", 1, 50_000), ("256 writers", 256, 200_000)] {
+    for (name, writers, entries) in [("1 writer", 1, 10_000), ("256 writers", 256, 100_000)] {
         for bytes in [16, 4096] {
             let arguments = [writers, bytes, entries].map(|number: u64| number.to_string());
             print_row(&format!("{name}, {bytes} bytes"), &libraries, |&(_, program, last)| {

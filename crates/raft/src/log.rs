@@ -68,6 +68,7 @@ impl<S: Storage> RaftLog<S> {
     }
 
     /// Returns the term of the entry at `index`; also works for the entry before the first.
+    #[inline]
     pub(crate) fn term(&self, index: u64) -> Result<u64, OutOfLog> {
         if let Some(term) = self.unstable.term(index) {
             return Ok(term);
@@ -101,6 +102,7 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
+    #[inline]
     pub(crate) fn matches(&self, id: EntryId) -> bool {
         let term = self.term(id.index);
         if known_bugs::known_bug!("append-after-compacted-entry") && term.is_err() {
@@ -140,7 +142,7 @@ impl<S: Storage> RaftLog<S> {
     pub(crate) fn maybe_append(
         &mut self,
         prev: EntryId,
-        entries: Vec<Entry>,
+        mut entries: Vec<Entry>,
         committed: u64,
         logger: &mut Logger,
     ) -> Option<u64> {
@@ -155,7 +157,10 @@ impl<S: Storage> RaftLog<S> {
                 "entry {conflict_index} conflict with committed entry [committed({})]",
                 self.committed
             );
-            self.append(entries.into_iter().skip(pos), conflict_index, logger);
+            if pos > 0 {
+                entries.drain(..pos);
+            }
+            self.append(entries, conflict_index, logger);
         }
         self.commit_to(committed.min(last_new_index));
         Some(last_new_index)
@@ -274,6 +279,7 @@ impl<S: Storage> RaftLog<S> {
 
     /// Returns the committed entries to apply next. With `allow_unstable` they need not be on
     /// stable storage yet.
+    #[inline]
     pub(crate) fn next_committed_entries(&self, allow_unstable: bool) -> Vec<Entry> {
         if !self.has_next_committed_entries(allow_unstable) {
             return Vec::new();
@@ -353,6 +359,7 @@ impl<S: Storage> RaftLog<S> {
 
     /// Returns the entries from `index` on that fit into `max_size` encoded bytes, but at least one
     /// if there is any.
+    #[inline]
     pub(crate) fn entries(&self, index: u64, max_size: u64) -> Result<Vec<Entry>, OutOfLog> {
         let last = self.last_index();
         if index > last {
@@ -375,7 +382,7 @@ impl<S: Storage> RaftLog<S> {
         }
         let offset = self.unstable.offset;
         if lo >= offset {
-            return Ok(limit_size(self.unstable.slice(lo, hi), max_size).cloned().collect());
+            return Ok(limit_size(self.unstable.slice(lo, hi), max_size));
         }
 
         let stable_hi = hi.min(offset);

@@ -48,6 +48,8 @@ struct LeaderState {
     /// Payload of the entries that this leader has appended and that are not applied yet. It may be
     /// too low, because entries of earlier terms are subtracted as well when they are applied.
     uncommitted_size: u64,
+    /// Whether the log has proposals that the next `Ready` must send.
+    has_unsent_proposals: bool,
     /// For each follower that cannot catch up with the storage's snapshot, the index that it must
     /// reach. This is only reported to the application; the algorithm does not read it.
     outdated_snapshots: BTreeMap<u64, u64>,
@@ -214,14 +216,22 @@ impl<S: Storage> Raft<S> {
         HardState { term: self.term, vote: self.vote, commit: self.log.committed }
     }
 
-    /// Queues a message in the current term.
+    /// Queues a message in the current term. Inlining removes the checks of its type, and a copy.
+    #[inline(always)]
     fn send(&mut self, m: Message) {
-        let event = if self.tracer.is_some() { TraceEventType::of_sent(m.msg_type) } else { None };
         let is_after_append = self.outbox.send(self.term, m);
-        let Some(event) = event else { return };
+        if self.tracer.is_some() {
+            self.trace_sent(is_after_append);
+        }
+    }
+
+    /// Traces the message that was queued last.
+    #[cold]
+    fn trace_sent(&mut self, is_after_append: bool) {
         let queue =
             if is_after_append { &self.outbox.msgs_after_append } else { &self.outbox.msgs };
         let Some(m) = queue.last() else { return };
+        let Some(event) = TraceEventType::of_sent(m.msg_type) else { return };
         let progress =
             if m.msg_type == MessageType::App { self.trk.progress.get(m.from) } else { None };
         let properties = match progress {
@@ -236,14 +246,15 @@ impl<S: Storage> Raft<S> {
 
     // ---- messages ----
 
-    /// Handles a message that `validate` has accepted.
-    pub(crate) fn step(&mut self, m: Message) -> Result<(), Error> {
-        self.trace_received(&m);
+    /// Handles a message that `validate` has accepted, and takes what it needs out of it. A message
+    /// is large, so moving it from function to function would cost more than handling it.
+    pub(crate) fn step(&mut self, m: &mut Message) -> Result<(), Error> {
+        self.trace_received(m);
         if m.term > self.term {
-            if self.should_ignore_vote_in_lease(&m) {
+            if self.should_ignore_vote_in_lease(m) {
                 return Ok(());
             }
-            self.follow_higher_term(&m);
+            self.follow_higher_term(m);
         } else if m.term != 0 && m.term < self.term {
             self.handle_lower_term(m);
             return Ok(());
@@ -268,7 +279,7 @@ impl<S: Storage> Raft<S> {
                 Ok(())
             }
             MessageType::Vote | MessageType::PreVote => {
-                self.handle_vote_request(&m);
+                self.handle_vote_request(m);
                 Ok(())
             }
             _ => match self.state {
@@ -307,7 +318,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    fn handle_lower_term(&mut self, m: Message) {
+    fn handle_lower_term(&mut self, m: &Message) {
         let id = self.config.id;
         match m.msg_type {
             // The sender is the leader of an old term. With `check_quorum` or `pre_vote` members
@@ -325,7 +336,7 @@ impl<S: Storage> Raft<S> {
             }
             // While pre-vote is being enabled one member at a time, two members could wait for each
             // other for ever if the one with the lower term got no response.
-            MessageType::PreVote => self.reject_vote(&m),
+            MessageType::PreVote => self.reject_vote(m),
             MessageType::StorageAppendResp => {
                 if m.index != 0 {
                     self.ignore_stable_entries(m.term);

@@ -24,7 +24,7 @@ use crate::tracker::{Progress, ProgressMap};
 
 pub use ready::Ready;
 
-use ready::PendingAdvance;
+use ready::{PendingAdvance, SpareVectors};
 
 /// An initial member of a new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct RawNode<S> {
     has_unacked_ready: bool,
     pending_advance: PendingAdvance,
     /// Empty vectors of the last `Ready`, kept for reuse.
-    spare_ready: Ready,
+    spare: SpareVectors,
 }
 
 impl<S: Storage> RawNode<S> {
@@ -98,7 +98,7 @@ impl<S: Storage> RawNode<S> {
             async_storage_writes,
             has_unacked_ready: false,
             pending_advance: PendingAdvance::default(),
-            spare_ready: Ready::default(),
+            spare: SpareVectors::default(),
         })
     }
 
@@ -172,19 +172,18 @@ impl<S: Storage> RawNode<S> {
     /// Proposes an entry: thesis §3.5. A leader appends it, and a follower forwards it to its
     /// leader without learning the result. The proposal is committed when it appears in
     /// [`Ready::committed_entries`]. It may be lost before that, so give it an ID and retry after a
-    /// while.
+    /// while. A leader sends the entries of all calls since the last [`Ready`] together.
     ///
     /// # Errors
     /// [`Error::ProposalDropped`] if there is no leader, during a leadership transfer, on a leader
     /// that was removed from the configuration, on a follower that must not forward, and if too
     /// much is uncommitted.
     pub fn propose(&mut self, data: Bytes) -> Result<(), Error> {
-        let entries = vec![Entry { data, ..Entry::default() }];
-        // the usual case avoids building a message, which is ten times as large as an entry
+        let entry = Entry { data, ..Entry::default() };
         if self.raft.is_leader() {
-            return self.raft.handle_proposal(entries);
+            return self.raft.append_proposal(entry);
         }
-        self.propose_entries(entries)
+        self.propose_entries(vec![entry])
     }
 
     /// Proposes several entries, which are appended together or dropped together. Only their type
@@ -264,9 +263,10 @@ impl<S: Storage> RawNode<S> {
     /// # Errors
     /// See [`Error`]. A rejected message changes neither the log nor the commit index nor the
     /// configuration. After [`Error::LogLost`] the member must not continue.
-    pub fn step(&mut self, m: Message) -> Result<(), Error> {
+    #[inline]
+    pub fn step(&mut self, mut m: Message) -> Result<(), Error> {
         self.raft.validate(&m)?;
-        self.raft.step(m)
+        self.raft.step(&mut m)
     }
 
     /// Handles one of the `responses` of a storage message that is addressed to this member. Call
@@ -278,17 +278,17 @@ impl<S: Storage> RawNode<S> {
     ///
     /// # Panics
     /// If the message is not a response.
-    pub fn step_local(&mut self, m: Message) -> Result<(), Error> {
+    pub fn step_local(&mut self, mut m: Message) -> Result<(), Error> {
         assert!(m.msg_type.is_response(), "{} is not a response from a storage thread", m.msg_type);
         // This is a vote or an acknowledgement of this member, which was removed in the meantime.
         if !is_local_target(m.from) && !self.raft.trk.progress.contains(m.from) {
             return Err(Error::StepPeerNotFound);
         }
-        self.raft.step(m)
+        self.raft.step(&mut m)
     }
 
-    fn step_internal(&mut self, m: Message) -> Result<(), Error> {
-        self.raft.step(m)
+    fn step_internal(&mut self, mut m: Message) -> Result<(), Error> {
+        self.raft.step(&mut m)
     }
 
     /// Reports that a message to `id` could not be sent. The leader then sends that member one

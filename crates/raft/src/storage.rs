@@ -1,8 +1,9 @@
 //! The interface through which Raft reads the stable part of the log, and an implementation in
 //! memory.
 
-use std::collections::VecDeque;
+use std::collections::{VecDeque, vec_deque};
 
+use crate::config::NO_LIMIT;
 use crate::entry_id::EntryId;
 use crate::pb::{ConfState, Entry, HardState, Snapshot};
 
@@ -87,18 +88,20 @@ pub trait Storage {
     fn retain_after(&mut self, _index: u64) {}
 }
 
-/// Returns the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least
-/// one entry.
-pub(crate) fn limit_size<'a>(
-    entries: impl Iterator<Item = &'a Entry>,
-    max_size: u64,
-) -> impl Iterator<Item = &'a Entry> {
-    let mut size = 0u64;
-    let mut is_first = true;
-    entries.take_while(move |entry| {
-        size = size.saturating_add(entry.encoded_len() as u64);
-        std::mem::take(&mut is_first) || size <= max_size
-    })
+/// Clones the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least one
+/// entry.
+#[inline]
+pub(crate) fn limit_size(entries: vec_deque::Iter<'_, Entry>, max_size: u64) -> Vec<Entry> {
+    let mut count = entries.len();
+    if count > 1 && max_size != NO_LIMIT {
+        let mut size = 0u64;
+        let excess = entries.clone().position(|entry| {
+            size = size.saturating_add(entry.encoded_len() as u64);
+            size > max_size
+        });
+        count = excess.unwrap_or(count).max(1);
+    }
+    entries.take(count).cloned().collect()
 }
 
 /// A [`Storage`] in memory. etcd uses one as a cache of its write-ahead log.
@@ -212,16 +215,33 @@ impl MemoryStorage {
     /// Appends consecutive entries. They replace stored entries with the same or a higher index;
     /// those that are already compacted are skipped. Panics if there is a gap between the last
     /// stored entry and the first new one.
+    #[inline]
     pub fn append(&mut self, entries: &[Entry]) {
+        if let Some(skipped) = self.truncate_for(entries) {
+            self.entries.extend(entries[skipped..].iter().cloned());
+        }
+    }
+
+    /// Like [`append`](Self::append), but moves the entries out of the vector, which is cheaper.
+    #[inline]
+    pub fn append_from(&mut self, entries: &mut Vec<Entry>) {
+        if let Some(skipped) = self.truncate_for(entries) {
+            self.entries.extend(entries.drain(skipped..));
+        }
+        entries.clear();
+    }
+
+    /// Removes the stored entries that `entries` replace. Returns how many of the latter are
+    /// compacted already, or `None` if there is nothing to append.
+    #[inline]
+    fn truncate_for(&mut self, entries: &[Entry]) -> Option<usize> {
         let first = self.first_index();
-        let skip = entries.iter().take_while(|entry| entry.index < first).count();
-        let entries = &entries[skip..];
-        let Some(head) = entries.first() else { return };
+        let skipped = entries.iter().position(|entry| entry.index >= first)?;
         let last = self.last_index();
-        let first_new = head.index;
+        let first_new = entries[skipped].index;
         assert!(first_new <= last + 1, "missing log entry [last: {last}, append at: {first_new}]");
         self.entries.truncate((first_new - first) as usize);
-        self.entries.extend(entries.iter().cloned());
+        Some(skipped)
     }
 }
 
@@ -230,6 +250,7 @@ impl Storage for MemoryStorage {
         Ok((self.hard_state, self.snapshot.metadata.conf_state.clone()))
     }
 
+    #[inline]
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {
         let first = self.first_index();
         let last = self.last_index();
@@ -240,9 +261,10 @@ impl Storage for MemoryStorage {
             return Err(StorageError::Unavailable);
         }
         let range = self.entries.range((lo - first) as usize..(hi - first) as usize);
-        Ok(limit_size(range, max_size).cloned().collect())
+        Ok(limit_size(range, max_size))
     }
 
+    #[inline]
     fn term(&self, index: u64) -> Result<u64, StorageError> {
         let dummy = self.dummy_entry;
         if index == dummy.index {
@@ -252,10 +274,12 @@ impl Storage for MemoryStorage {
         self.entries.get(pos as usize).map(|entry| entry.term).ok_or(StorageError::Unavailable)
     }
 
+    #[inline]
     fn first_index(&self) -> u64 {
         self.dummy_entry.index + 1
     }
 
+    #[inline]
     fn last_index(&self) -> u64 {
         self.dummy_entry.index + self.entries.len() as u64
     }

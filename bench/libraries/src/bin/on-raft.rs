@@ -49,7 +49,7 @@ impl Member for Node {
             return Ok(false);
         }
         let mut ready = self.0.ready();
-        self.0.storage_mut().append(&ready.entries);
+        self.0.storage_mut().append_from(&mut ready.entries);
         if let Some(hard_state) = ready.hard_state {
             self.0.storage_mut().set_hard_state(hard_state);
         }

@@ -1,5 +1,7 @@
 //! Followers: accepting entries and snapshots, and forwarding requests to the leader.
 
+use std::mem::take;
+
 use super::Raft;
 use crate::config::{NONE, ReadOnlyOption};
 use crate::entry_id::EntryId;
@@ -14,11 +16,11 @@ use super::election::Campaign;
 use super::membership::omits_initial_members;
 
 impl<S: Storage> Raft<S> {
-    pub(super) fn step_follower(&mut self, m: Message) -> Result<(), Error> {
+    pub(super) fn step_follower(&mut self, m: &mut Message) -> Result<(), Error> {
         let id = self.config.id;
         let term = self.term;
         match m.msg_type {
-            MessageType::Prop => return self.forward_proposal(m),
+            MessageType::Prop => return self.forward_proposal(take(m)),
             MessageType::App => {
                 self.record_leader_contact(m.from);
                 if omits_initial_members(&m.entries) && self.trk.config.voters.incoming.is_empty() {
@@ -28,17 +30,17 @@ impl<S: Storage> Raft<S> {
             }
             MessageType::Heartbeat => {
                 self.record_leader_contact(m.from);
-                return self.handle_heartbeat(m);
+                return self.handle_heartbeat(take(m));
             }
             MessageType::Snap => {
                 self.record_leader_contact(m.from);
-                return self.handle_snapshot(m);
+                return self.handle_snapshot(take(m));
             }
             MessageType::TransferLeader => {
-                self.forward_to_leader(m, "leader transfer");
+                self.forward_to_leader(take(m), "leader transfer");
             }
             MessageType::ReadIndex => {
-                self.forward_to_leader(m, "index reading");
+                self.forward_to_leader(take(m), "index reading");
             }
             MessageType::ForgetLeader => {
                 if self.config.read_only_option == ReadOnlyOption::LeaseBased {
@@ -70,7 +72,7 @@ impl<S: Storage> Raft<S> {
                 // leader.
                 self.hup(Campaign::Transfer);
             }
-            MessageType::ReadIndexResp => match <[_; 1]>::try_from(m.entries) {
+            MessageType::ReadIndexResp => match <[_; 1]>::try_from(take(&mut m.entries)) {
                 Ok([entry]) => {
                     self.read_states.push(ReadState { index: m.index, request_ctx: entry.data })
                 }
@@ -130,16 +132,17 @@ impl<S: Storage> Raft<S> {
         self.send(m);
     }
 
-    fn handle_append(&mut self, m: Message) {
-        let Message { from: to, index, log_term, .. } = m;
-        let response = Message { msg_type: MessageType::AppResp, to, ..Message::default() };
+    fn handle_append(&mut self, m: &mut Message) {
+        let Message { from: to, index, log_term, .. } = *m;
+        let response = || Message { msg_type: MessageType::AppResp, to, ..Message::default() };
         // The committed part of this log matches the leader's, so the leader can continue after it.
         if index < self.log.committed {
-            return self.send(Message { index: self.log.committed, ..response });
+            return self.send(Message { index: self.log.committed, ..response() });
         }
         let prev = m.entry_id();
-        if let Some(last) = self.log.maybe_append(prev, m.entries, m.commit, &mut self.logger) {
-            return self.send(Message { index: last, ..response });
+        let entries = take(&mut m.entries);
+        if let Some(last) = self.log.maybe_append(prev, entries, m.commit, &mut self.logger) {
+            return self.send(Message { index: last, ..response() });
         }
         log_line!(
             self.logger,
@@ -152,7 +155,7 @@ impl<S: Storage> Raft<S> {
         // every index.
         let hint = EntryId { term: log_term, index: index.min(self.log.last_index()) };
         let EntryId { term: log_term, index: reject_hint } = self.log.find_conflict_by_term(hint);
-        self.send(Message { index, reject: true, reject_hint, log_term, ..response });
+        self.send(Message { index, reject: true, reject_hint, log_term, ..response() });
     }
 
     fn handle_heartbeat(&mut self, m: Message) -> Result<(), Error> {

@@ -29,6 +29,7 @@ pub(crate) struct PendingChanges {
 
 impl PendingChanges {
     /// Records the changes among entries that the application is given.
+    #[inline]
     pub(crate) fn extend(&mut self, entries: &[Entry]) {
         for entry in entries.iter().filter(|entry| entry.entry_type.is_conf_change()) {
             // The application can only reject a malformed change.

@@ -17,6 +17,7 @@ pub(crate) struct EntrySizes {
 }
 
 impl EntrySizes {
+    #[inline]
     pub(crate) fn of(entries: &[Entry]) -> Self {
         entries.iter().fold(Self::default(), |sizes, entry| Self {
             encoded: sizes.encoded + entry.encoded_len() as u64,

@@ -8,6 +8,7 @@ mod fuzz;
 mod hostile;
 mod membership;
 mod own_scripts;
+mod proposals;
 mod random_schedules;
 mod regressions;
 mod scripts;
