@@ -63,9 +63,14 @@ impl Election {
     }
 
     /// Continues the leadership that another process has gained with the same lease. `key` and
-    /// `revision` are those that [`Election::lead`] returned before its session was orphaned.
+    /// `revision` are those that [`Election::lead`] returned before its session was orphaned. With
+    /// any other revision, this value can neither proclaim nor end a leadership.
     #[must_use]
     pub fn resume(session: &Session, prefix: &str, key: impl Into<Vec<u8>>, revision: i64) -> Self {
+        // No key is created at such a revision, and in a condition, 0 matches a missing key.
+        if revision <= 0 {
+            return Self::new(session, prefix);
+        }
         let key = Bytes::from(key.into());
         let turn = session.keys().hold(session.client(), &key, revision);
         let leader_key = Some(CreatedKey { key, create_revision: revision });

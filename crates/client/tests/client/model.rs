@@ -11,6 +11,7 @@ mod leasing;
 mod link;
 mod locks;
 mod queues;
+mod ranges;
 mod stm;
 
 use std::cell::RefCell;

@@ -183,13 +183,25 @@ fn watchers_are_created_in_order_and_resume_after_their_last_event() {
     simulated.expect("--\ncreate a from 16");
 }
 
+/// etcd registers a watcher first, and then reads the revision for its response. The writes in
+/// between precede that response, and so the return of `watch`.
 #[test]
-fn a_watcher_without_events_resumes_from_its_creation() {
-    let mut simulated = SimulatedStream::default();
-    simulated.watch("a", 0);
-    simulated.created(0, 10);
-    simulated.broken();
-    simulated.expect("create a from 0\n--\ncreate a from 11");
+fn a_watch_of_new_events_begins_after_the_revision_of_its_creation() {
+    for is_broken in [false, true] {
+        let mut simulated = SimulatedStream::default();
+        simulated.watch("a", 0);
+        simulated.created(0, 10);
+        simulated.expect("create a from 0");
+        if is_broken {
+            simulated.broken();
+            simulated.created(0, 12);
+            simulated.expect("--\ncreate a from 11");
+        } else {
+            simulated.events(0, false, &[9, 10]);
+        }
+        simulated.events(0, false, &[11, 12]);
+        simulated.expect("  0: [11, 12]");
+    }
 }
 
 #[test]

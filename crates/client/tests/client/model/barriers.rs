@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use api::service::Rpc;
-use client::Error;
 use client::concurrency::{Barrier, DoubleBarrier};
+use client::{Error, Result};
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, select_all};
 
@@ -48,6 +48,132 @@ fn a_release_ends_each_wait_although_the_barrier_is_held_again() {
                 let _ = world.direct.compact(revision, false).await;
             };
             tokio::join!(join_all(actors.iter().map(wait)), release);
+        }
+    });
+}
+
+#[test]
+fn a_hold_that_is_dropped_at_any_point_can_be_repeated_and_released() {
+    check(1, 0..1, async |world| {
+        let actor = world.actor().await;
+        let barrier = Barrier::new(&actor.client, "b");
+        for point in 0.. {
+            actor.settle("b").await;
+            let result = drop_at(point, barrier.hold()).await;
+            actor.settle("b").await;
+            actor.link.heal().await;
+            let is_held = count(&world.direct, "b").await == 1;
+            match barrier.hold().await {
+                Err(Error::KeyExists) if is_held => {}
+                Ok(()) if !is_held && result.is_none() => {}
+                other => panic!("point {point}: {other:?} after {result:?}"),
+            }
+            barrier.release().await.expect("release");
+            Barrier::new(&world.direct, "b").wait().await.expect("wait");
+            if let Some(result) = result {
+                return result.expect("hold");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_release_that_is_dropped_at_any_point_ends_the_wait_or_can_be_repeated() {
+    check(1, 0..1, async |world| {
+        let actor = world.actor().await;
+        let barrier = Barrier::new(&actor.client, "b");
+        for point in 0.. {
+            barrier.hold().await.expect("hold");
+            let waiter = world.actor().await;
+            let waiting = Barrier::new(&waiter.client, "b");
+            let release = async {
+                waiter.link.first_watch().await;
+                let result = drop_at(point, barrier.release()).await;
+                actor.settle("b").await;
+                actor.link.heal().await;
+                if count(&world.direct, "b").await == 1 {
+                    assert!(result.is_none(), "point {point}: held after {result:?}");
+                    barrier.release().await.expect("release");
+                }
+                result
+            };
+            let (waited, result) = tokio::join!(waiting.wait(), release);
+            waited.expect("wait");
+            if let Some(result) = result {
+                return result.expect("release");
+            }
+        }
+    });
+}
+
+/// Drops a call at this point, and makes it again. It must not return before `unblock`, which
+/// begins when the actor watches. Returns whether the first call has returned.
+async fn drop_and_repeat(
+    actor: &Actor,
+    point: usize,
+    mut call: impl AsyncFnMut() -> Result<()>,
+    unblock: impl Future<Output = Result<()>>,
+) -> bool {
+    let is_unblocked = Cell::new(false);
+    let calls = async {
+        let result = drop_at(point, call()).await;
+        let has_returned = result.is_some();
+        match result {
+            Some(result) => result.expect("the first call"),
+            None => call().await.expect("the second call"),
+        }
+        assert!(is_unblocked.get(), "point {point}: a call returns early");
+        has_returned
+    };
+    let unblock = async {
+        actor.link.first_watch().await;
+        is_unblocked.set(true);
+        unblock.await.expect("the other client's call");
+    };
+    tokio::join!(calls, unblock).0
+}
+
+#[test]
+fn a_wait_that_is_dropped_at_any_point_can_be_repeated() {
+    check(1, 0..1, async |world| {
+        let holder = Barrier::new(&world.direct, "b");
+        for point in 0.. {
+            holder.hold().await.expect("hold");
+            let actor = world.actor().await;
+            let barrier = Barrier::new(&actor.client, "b");
+            let wait = async || barrier.wait().await;
+            if drop_and_repeat(&actor, point, wait, holder.release()).await {
+                return;
+            }
+        }
+    });
+}
+
+/// The participant that has entered first leaves in another way than the others.
+#[test]
+fn a_leave_that_is_dropped_at_any_point_can_be_repeated() {
+    check(1, 0..2, async |world| {
+        let is_first = world.seed % 2 == 0;
+        let other_session = world.session().await;
+        for point in 0.. {
+            let actor = world.actor().await;
+            let mut barrier = DoubleBarrier::new(&actor.session().await, "d", 2);
+            let mut other = DoubleBarrier::new(&other_session, "d", 2);
+            let (first, last) =
+                if is_first { (&mut barrier, &mut other) } else { (&mut other, &mut barrier) };
+            let enter_last = async {
+                wait_for_keys(&world.direct, "d/waiters/", 1).await;
+                last.enter().await
+            };
+            tokio::try_join!(first.enter(), enter_last).expect("enter");
+            actor.settle("d").await;
+            actor.link.forget_watches();
+            let leave = async || barrier.leave().await;
+            let has_returned = drop_and_repeat(&actor, point, leave, other.leave()).await;
+            assert_eq!(count(&world.direct, "").await, 0, "seed {}: point {point}", world.seed);
+            if has_returned {
+                return;
+            }
         }
     });
 }

@@ -21,6 +21,8 @@ use tokio::sync::{Notify, watch};
 use crate::listener::Listener;
 use crate::support::{connect_fast, patient_config};
 
+const GRPC_HEADER_BYTES: usize = 5;
+
 /// What happens to a unary call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -39,6 +41,8 @@ pub(crate) enum Fault {
     CutBefore,
     /// The call takes effect, and then the connection breaks.
     CutAfter,
+    /// The call takes effect, and then fails for lack of space, as in etcd at its quota.
+    ExceedQuota,
 }
 
 impl Fault {
@@ -80,6 +84,8 @@ struct Traffic {
     /// The number of those that the link has not finished.
     in_flight: usize,
     has_watched: bool,
+    /// The last message from the client, with its gRPC header.
+    last_request: Bytes,
     /// Late requests wait no longer.
     is_flushing: bool,
 }
@@ -123,6 +129,18 @@ impl Link {
         self.shared.wait_for(|traffic| traffic.has_watched).await;
     }
 
+    /// Makes [`Link::first_watch`] wait for the next watch stream. A client opens one whenever it
+    /// begins to watch after a time without watchers.
+    pub(crate) fn forget_watches(&self) {
+        self.shared.traffic.send_modify(|traffic| traffic.has_watched = false);
+    }
+
+    /// Returns the last request, for checks of what only etcd would serve wrongly.
+    pub(crate) fn last_request<M: prost::Message + Default>(&self) -> M {
+        M::decode(self.shared.traffic.borrow().last_request.slice(GRPC_HEADER_BYTES..))
+            .expect("a request")
+    }
+
     /// Ends all faults, and waits until the requests that were sent so far have taken effect.
     pub(crate) async fn heal(&self) {
         self.disturb(0);
@@ -160,6 +178,12 @@ impl Shared {
 
     async fn wait_for(&self, condition: impl Fn(&Traffic) -> bool) {
         self.traffic.subscribe().wait_for(condition).await.expect("a sender");
+    }
+
+    fn record_request(&self, data: &Bytes) {
+        if !data.is_empty() {
+            self.traffic.send_modify(|traffic| traffic.last_request = data.clone());
+        }
     }
 
     async fn delay(&self) {
@@ -215,6 +239,7 @@ async fn relay_unary(
     let (fault, overtakers) = shared.plan().next_fault(rpc);
     let (head, mut body) = request.into_parts();
     let message = read_to_end(&mut body).await?;
+    shared.record_request(&message);
     match fault {
         Fault::Refuse => return fail(&mut respond, api::Error::Corrupt),
         Fault::FailBefore => return fail(&mut respond, api::Error::Timeout),
@@ -228,7 +253,11 @@ async fn relay_unary(
             shared.wait_for(|traffic| traffic.calls >= due || traffic.is_flushing).await;
         }
         Fault::DelayRequest => shared.delay().await,
-        Fault::None | Fault::DelayResponse | Fault::FailAfter | Fault::CutAfter => {}
+        Fault::None
+        | Fault::DelayResponse
+        | Fault::FailAfter
+        | Fault::CutAfter
+        | Fault::ExceedQuota => {}
     }
     let request = Request::from_parts(head, ());
     let (response, mut upstream) = shared.member().await?.send_request(request, false)?;
@@ -239,6 +268,7 @@ async fn relay_unary(
     match fault {
         Fault::FailLate => return Ok(()),
         Fault::FailAfter => return fail(&mut respond, api::Error::Timeout),
+        Fault::ExceedQuota => return fail(&mut respond, api::Error::NoSpace),
         Fault::CutAfter => {
             cut.notify_one();
             return Ok(());
@@ -263,6 +293,7 @@ async fn relay_stream(
     let (response, mut upstream) = shared.member().await?.send_request(request, false)?;
     let up = async {
         while let Some(data) = read(&mut requests).await? {
+            shared.record_request(&data);
             upstream.send_data(data, false)?;
         }
         upstream.send_data(Bytes::new(), true)?;

@@ -12,7 +12,7 @@ use testkit::eventually_async;
 
 use super::link::Fault;
 use super::{Actor, World, check, drop_at};
-use crate::support::{count, wait_for_keys, with_member};
+use crate::support::{LONG_TTL, count, wait_for_keys, with_member};
 
 /// The locks that the clients compete for.
 const NAMES: [&str; 2] = ["l", "l1"];
@@ -224,6 +224,41 @@ fn a_key_that_a_late_request_creates_is_deleted() {
         lock.release().await.expect("release");
         actor.link.heal().await;
         wait_for_keys(&world.direct, "l/", 0).await;
+    });
+}
+
+#[test]
+fn a_key_whose_creation_exceeds_the_quota_is_deleted() {
+    check(1, 0..3, async |world| {
+        let actor = world.actor().await;
+        let session = actor.session().await;
+        let mut lock = Lock::new(KINDS[world.seed as usize % 3], &session, "l");
+        actor.link.inject(Rpc::KvTxn, [Fault::ExceedQuota]);
+        let error = lock.acquire(false, "actor").await.expect_err("no space");
+        assert!(error.is(api::Error::NoSpace), "{error}");
+        actor.settle("l/").await;
+        assert_eq!(count(&world.direct, "l/").await, 0, "seed {}", world.seed);
+    });
+}
+
+#[test]
+fn an_election_that_is_resumed_with_another_revision_leaves_the_leader_alone() {
+    with_member(async |client| {
+        let session = client.session().ttl(LONG_TTL).await.expect("a session");
+        let mut leader = Election::new(&session, "l");
+        leader.campaign("leader").await.expect("campaign");
+        let (key, created) = leader.lead().expect("a leadership");
+        let stranger = client.session().ttl(LONG_TTL).await.expect("a session");
+        for revision in [i64::MIN, -1, 0, created - 1, created + 1] {
+            let resume = |key: &[u8]| Election::resume(&stranger, "l", key, revision);
+            for key in [&key[..], b"l/missing"] {
+                let result = resume(key).proclaim("stranger").await;
+                assert!(matches!(result, Err(Error::ElectionNotLeader)), "{revision}: {result:?}");
+                resume(key).resign().await.expect("nothing to do");
+            }
+            let kvs = client.get("l/").prefix().await.expect("get").kvs;
+            assert_eq!(Vec::from_iter(kvs.iter().map(|kv| &kv.value)), ["leader"], "{revision}");
+        }
     });
 }
 

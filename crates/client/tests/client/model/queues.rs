@@ -151,6 +151,44 @@ fn queues_take_only_their_own_items() {
     });
 }
 
+/// The dropped call's item arrives at once, or after the queue was drained.
+#[test]
+fn an_enqueue_that_is_dropped_at_any_point_adds_at_most_its_item() {
+    check(1, 0..4, async |world| {
+        let seed = world.seed as usize;
+        let kind = KINDS[seed % 2];
+        let fault = [Fault::None, Fault::FailLate][seed / 2 % 2];
+        let actor = world.actor().await;
+        for point in 0.. {
+            let name = format!("q{point}");
+            actor.settle(&name).await;
+            let direct = AnyQueue::new(kind, &world.direct, &name);
+            direct.enqueue("before").await.expect("enqueue");
+            actor.link.inject(Rpc::KvTxn, [fault]);
+            let queue = AnyQueue::new(kind, &actor.client, &name);
+            let result = drop_at(point, queue.enqueue("item")).await;
+            direct.enqueue("after").await.expect("enqueue");
+            actor.settle(&name).await;
+            let mut items = direct.drain().await;
+            actor.link.heal().await;
+            items.extend(direct.drain().await);
+            let is_allowed = if let Some(Ok(())) = result {
+                items == ["before", "item", "after"]
+            } else {
+                items == ["before", "after"]
+                    || items == ["before", "item", "after"]
+                    || items == ["before", "after", "item"]
+            };
+            assert!(is_allowed, "seed {seed}: point {point}: {items:?}");
+            queue.enqueue("again").await.expect("enqueue");
+            assert_eq!(direct.drain().await, ["again"], "seed {seed}: point {point}");
+            if result.is_some() {
+                return;
+            }
+        }
+    });
+}
+
 /// Drops a `dequeue` at each point in turn, while another item arrives. The consumer's transactions
 /// have these faults.
 async fn drop_dequeue_at_each_point(

@@ -4,6 +4,8 @@
 use std::cell::Cell;
 use std::pin::pin;
 
+use api::etcdserverpb::TxnRequest;
+use api::etcdserverpb::request_op::Request;
 use client::concurrency::{Isolation, Stm, StmTxn};
 use client::{Bytes, Client, Put, Result};
 use futures_util::future::{join_all, try_join_all};
@@ -149,5 +151,31 @@ fn concurrent_first_reads_see_one_revision() {
             Ok(())
         });
         run.await.expect("a commit");
+    });
+}
+
+/// etcd evaluates the conditions of a transaction on a member that may lag behind, unless the
+/// transaction has a write or a linearizable read.
+#[test]
+fn the_commit_of_a_run_that_only_reads_is_linearizable() {
+    check(1, 0..3, async |world| {
+        let actor = world.actor().await;
+        let runs = &Cell::new(0);
+        let stm = Stm::new(&actor.client).isolation(ISOLATIONS[world.seed as usize % 3]);
+        let run = stm.run(|txn| async move {
+            runs.update(|runs| runs + 1);
+            if txn.get("x").await?.is_none() {
+                set_both(&world.direct, "new").await;
+            }
+            Ok(())
+        });
+        run.await.expect("a commit");
+        assert_eq!(runs.get(), 2, "seed {}", world.seed);
+        let commit: TxnRequest = actor.link.last_request();
+        let has_linearizable_read =
+            commit.success.iter().chain(&commit.failure).any(
+                |op| matches!(&op.request, Some(Request::RequestRange(get)) if !get.serializable),
+            );
+        assert!(commit.compare.len() == 1 && has_linearizable_read, "{commit:?}");
     });
 }
