@@ -117,6 +117,12 @@ impl Leasing {
         }
     }
 
+    /// Waits for the end of the first attempt to open a session.
+    async fn started(&self) {
+        // This fails only if the runtime is shutting down. There is no holder then.
+        let _ = self.0.phase.clone().wait_for(|phase| !matches!(phase, Phase::Starting)).await;
+    }
+
     fn holder(&self) -> Option<Arc<Holder>> {
         match &*self.0.phase.borrow() {
             Phase::Caching(holder) => Some(Arc::clone(holder)),
@@ -152,8 +158,7 @@ impl Leasing {
 
     /// Reads a key, and takes a lease on it if that is possible.
     async fn read_and_cache(&self, request: RangeRequest) -> Result<GetResponse> {
-        // This fails only if the runtime is shutting down. There is no holder then.
-        let _ = self.0.phase.clone().wait_for(|phase| !matches!(phase, Phase::Starting)).await;
+        self.started().await;
         if let Some(holder) = self.holder() {
             match holder.acquire(&request).await {
                 Ok(Some(response)) => return Ok(response),
@@ -175,6 +180,14 @@ impl Leasing {
         if !writes(&request) {
             return Txn { request, client: client.clone() }.await;
         }
+        // A write needs no session, but then the read that follows it does not wait for one.
+        let started = async {
+            self.started().await;
+            Ok(())
+        };
+        let progress = Progress::default();
+        let started = client.caller().run_with_timeout(client.options(), &progress, started).await;
+        started.map_err(Error::into_not_sent)?;
         let holder = self.holder();
         let cache = holder.as_deref().map(Holder::cache);
         Box::pin(write::send(client, lease_keys, cache, request)).await
