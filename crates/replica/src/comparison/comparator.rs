@@ -218,7 +218,7 @@ impl Comparator {
         &self.dissenters
     }
 
-    /// How long the owner may sleep before the next poll, unless a snapshot or an objection arrives.
+    /// How long the owner may sleep before the next poll, unless it has news.
     ///
     /// While a retry is pending, polls must notice the peers that connect. Otherwise they only look
     /// for compactions, whose comparison is delayed anyway.
