@@ -1,4 +1,5 @@
 // A TCP proxy in front of a member's port, which withholds or cuts its connections.
+// @ts-check
 'use strict';
 
 const { once } = require('node:events');
@@ -8,22 +9,28 @@ const net = require('node:net');
 const REMEMBERED_MAX = 1 << 20;
 
 class Proxy {
-  // Each is `{ client, server, sent }`.
+  url = '';
+  /** @type {Set<{ client: net.Socket, server: net.Socket, sent: string }>} */
   #connections = new Set();
+  /** @type {string | null} */
   #trigger = null;
   #isHolding = false;
+  /** @type {string | null} */
   #cutText = null;
-  #listener;
+  #listener = net.createServer({ noDelay: true });
 
+  /** @param {string} url */
   static async start(url) {
     const proxy = new Proxy();
-    proxy.#listener = net.createServer({ noDelay: true }, (client) => proxy.#forward(client, new URL(url)));
+    proxy.#listener.on('connection', (client) => proxy.#forward(client, new URL(url)));
     await once(proxy.#listener.listen(0, '127.0.0.1'), 'listening');
-    proxy.url = `http://127.0.0.1:${proxy.#listener.address().port}`;
+    const { port } = /** @type {net.AddressInfo} */ (proxy.#listener.address());
+    proxy.url = `http://127.0.0.1:${port}`;
     return proxy;
   }
 
   // Withholds all responses from the first request that contains `text`.
+  /** @param {string} text */
   holdAfter(text) {
     this.#trigger = text;
   }
@@ -35,6 +42,7 @@ class Proxy {
   }
 
   // Ends the connections, now and later, whose requests contain `text`.
+  /** @param {string} text */
   cut(text) {
     this.#cutText = text;
     for (const { client, sent } of this.#connections) if (sent.includes(text)) client.destroy();
@@ -45,8 +53,12 @@ class Proxy {
     this.#listener.close();
   }
 
+  /**
+   * @param {net.Socket} client
+   * @param {URL} target
+   */
   #forward(client, { hostname: host, port }) {
-    const server = net.connect({ host, port, noDelay: true });
+    const server = net.connect({ host, port: Number(port), noDelay: true });
     const connection = { client, server, sent: '' };
     this.#connections.add(connection);
     for (const socket of [client, server]) {

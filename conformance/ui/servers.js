@@ -184,4 +184,4 @@ async function startUi(etcdctl, members, flags = []) {
 // Returns the `stdout` and `stderr` of a command, or throws if it fails.
 const runEtcdctl = (etcdctl, member, args) => promisify(execFile)(etcdctl, [`--endpoints=${member.url}`, `--command-timeout=${PATIENCE}ms`, ...args]);
 
-module.exports = { PATIENCE, eventually, runEtcdctl, startCluster, startSecureMember, startUi };
+module.exports = { Member, PATIENCE, eventually, runEtcdctl, startCluster, startSecureMember, startUi };

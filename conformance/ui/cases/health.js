@@ -1,19 +1,37 @@
 // What the page says about clusters that are partitioned, full or without a quorum.
+// @ts-check
 'use strict';
 
 const assert = require('node:assert/strict');
 const path = require('node:path');
 const { eventually } = require('../servers');
 
+/**
+ * @typedef {InstanceType<typeof import('../browser').Tab> & Record<'page' | 'detail' | 'dialog', any>} Tab
+ * @typedef {InstanceType<typeof import('../servers').Member> & { name: string, proxy: InstanceType<typeof import('../proxy').Proxy> }} Member
+ * @typedef {{ link: string, kill: () => Promise<void> }} Ui
+ * @typedef {object} Fixtures
+ * @property {Tab} tab
+ * @property {string} certificates
+ * @property {(size: number, options?: { proxied?: boolean, flags?: (index: number) => object }) => Promise<Member[]>} cluster
+ * @property {(members: Member[], flags?: string[]) => Promise<Ui>} ui
+ */
+
+/**
+ * @param {Tab} tab
+ * @param {Ui} ui
+ */
 async function showCluster(tab, { link }) {
   await tab.load(link);
   await tab.screen('Cluster');
   return [tab.page.getByRole('banner'), tab.page.getByRole('main')];
 }
 
+/** @type {(tab: Tab, member: Member) => ReturnType<Tab['role']>} */
 const row = (tab, member) => tab.role('table', 'Members').getByRole('row', { name: new RegExp(`^${member.name}`) });
 
-module.exports = {
+/** @type {Record<string, (fixtures: Fixtures) => Promise<void>>} */
+const cases = {
   async 'a member that is cut off from its peers is critical'({ tab, cluster, ui }) {
     const members = await cluster(3, { proxied: true });
     const [header, main] = await showCluster(tab, await ui(members));
@@ -97,3 +115,5 @@ module.exports = {
     });
   },
 };
+
+module.exports = cases;

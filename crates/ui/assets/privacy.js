@@ -1,4 +1,5 @@
 // The switch that hides all values. The browser remembers it, and applies it to all tabs.
+// @ts-check
 
 import { h } from './dom.js';
 
@@ -6,6 +7,7 @@ const SETTING = 'hide values';
 
 // Sends the event `change`.
 export class Privacy extends EventTarget {
+  /** @type {HTMLInputElement} */
   #input = h('input', { type: 'checkbox', role: 'switch' });
   element = h('label.switch', null, this.#input, 'Hide values');
 
@@ -23,6 +25,7 @@ export class Privacy extends EventTarget {
     apply();
   }
 
+  /** @returns {boolean} */
   get hidesAll() {
     return this.#input.checked;
   }
