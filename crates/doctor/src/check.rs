@@ -33,6 +33,8 @@ pub enum Check {
     Lag,
     /// No member is near its file descriptor limit.
     Descriptors,
+    /// The cluster has a backup that is current and verified.
+    Backup,
     /// The members have self-healing, auto-free, the access log and fsyncs.
     Protection,
     /// The members have the same settings.
@@ -48,7 +50,7 @@ pub enum Check {
 
 impl Check {
     /// All checks, in the order of a report.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Reachability,
         Self::Quorum,
         Self::Members,
@@ -64,6 +66,7 @@ impl Check {
         Self::Elections,
         Self::Lag,
         Self::Descriptors,
+        Self::Backup,
         Self::Protection,
         Self::Settings,
         Self::Restart,
@@ -90,6 +93,7 @@ impl Check {
             Self::Elections => "elections",
             Self::Lag => "lag",
             Self::Descriptors => "descriptors",
+            Self::Backup => "backup",
             Self::Protection => "protection",
             Self::Settings => "settings",
             Self::Restart => "restart",

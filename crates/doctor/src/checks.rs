@@ -2,6 +2,7 @@
 //! [`CheckResults`].
 
 mod availability;
+mod backup;
 mod certificates;
 mod data;
 mod latency;
@@ -61,6 +62,7 @@ fn check_fn(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
         Check::Elections => latency::elections,
         Check::Lag => latency::lag,
         Check::Descriptors => availability::descriptors,
+        Check::Backup => backup::backup,
         Check::Protection => protection::protection,
         Check::Settings => settings::differences,
         Check::Restart => settings::restart,

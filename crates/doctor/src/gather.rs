@@ -1,6 +1,7 @@
 //! Collects the cluster's state from the members. Only [`crate::query_auth_condition`] can append
 //! to the Raft log: alarms are read from the status, because the `Alarm` RPC needs a quorum.
 
+mod backups;
 pub(crate) mod certificates;
 pub(crate) mod command_line;
 mod hashes;
@@ -56,12 +57,14 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let auth_condition = auth_condition(client, versioned).await;
     let forced = member_list.iter().map(|member| command_line::id_if_forced(client, member));
     let forced_by_flag = join_all(forced).await.into_iter().flatten().collect();
+    let backup_reports = backups::gather(client, member_list, options).await;
     let reviews = reviews::gather(client, member_list, options).await;
     ClusterState {
         endpoints,
         cluster_id,
         members,
         hashes,
+        backup_reports,
         tls_listeners,
         own_certificates: certificates::own(client),
         reviews,

@@ -8,6 +8,7 @@ use client::maintenance::StatusResponse;
 use cluster::hashes::Hash;
 use cluster::releases::Condition;
 use metrics::Readings;
+use metrics::backups::ReceivedReport;
 use serde::Deserialize;
 
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub(crate) struct ClusterState {
     /// The members in the most recent list, or why no endpoint has given one.
     pub(crate) members: Result<Vec<Member>, Failure>,
     pub(crate) hashes: Hashes,
+    /// What each member that has responded knows of backups, by its ID.
+    pub(crate) backup_reports: Vec<(u64, BackupReports)>,
     pub(crate) tls_listeners: Vec<TlsListener>,
     /// The certificates that the doctor itself presents or trusts.
     pub(crate) own_certificates: Vec<OwnCertificate>,
@@ -31,6 +34,9 @@ pub(crate) struct ClusterState {
     /// The result of [`crate::query_auth_condition`].
     pub(crate) auth_condition: Result<Option<Condition>, String>,
 }
+
+/// The reports that a member has kept; `None` if it takes none.
+pub(crate) type BackupReports = Result<Option<Vec<ReceivedReport>>, Failure>;
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

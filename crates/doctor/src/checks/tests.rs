@@ -1,3 +1,4 @@
+mod backup;
 mod protection;
 
 use std::time::Duration;
@@ -89,6 +90,7 @@ fn healthy() -> ClusterState {
         cluster_id: 7,
         members: Ok([1, 2, 3].map(member).to_vec()),
         hashes: hashes([(5, 50); 3]),
+        backup_reports: Vec::new(),
         tls_listeners: Vec::new(),
     }
 }

@@ -38,8 +38,8 @@ const LONG: &str =
     "Runs read-only health checks on all cluster members, and suggests a fix for each problem.
 
 The checks are reachability, quorum, members, versions, alarms, hashes, quota, forecast,
-fragmentation, compaction, disk, network, elections, lag, descriptors, protection, settings,
-restart, certificates and peer-certificates.
+fragmentation, compaction, disk, network, elections, lag, descriptors, backup, protection,
+settings, restart, certificates and peer-certificates.
 
 The exit code is the first that applies: 2 for a critical finding, 1 for a warning, 3 if a
 check could not run, and otherwise 0.

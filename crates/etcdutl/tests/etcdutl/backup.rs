@@ -11,6 +11,7 @@ mod listings;
 mod maintenance;
 mod members;
 mod mock_s3;
+mod monitoring;
 mod points;
 mod prefix;
 mod repair;

@@ -15,10 +15,12 @@ use crate::store::Store;
 /// The pause between two background examinations.
 const PAUSE: Duration = Duration::from_secs(2);
 /// The checks that run only on request. They make each member read its database or its TLS files,
-/// may append to the Raft log, or leave an aborted handshake in the members' logs.
-const ON_REQUEST: [Check; 7] = [
+/// may append to the Raft log, or leave an aborted handshake in the members' logs. The backup is
+/// no part of the cluster's health.
+const ON_REQUEST: [Check; 8] = [
     Check::Hashes,
     Check::Versions,
+    Check::Backup,
     Check::Protection,
     Check::Settings,
     Check::Restart,

@@ -13,7 +13,7 @@ use super::fixture::{Fixture, Report, WAIT, text};
 use crate::mixed::altered::alter;
 
 /// All checks but those of certificates.
-const CHECKS_WITHOUT_TLS: usize = 18;
+const CHECKS_WITHOUT_TLS: usize = 19;
 
 /// A busy machine can make a cluster slow, which the doctor rightly reports. So there are several
 /// attempts.
@@ -31,9 +31,11 @@ pub(super) fn healthy(fixture: &mut Fixture) -> Result {
 fn is_clean(fixture: &Fixture, report: &Report) -> bool {
     let findings = report.list("findings").iter();
     let (gaps, others): (Vec<_>, Vec<_>) =
-        findings.partition(|finding| finding["check"] == "protection");
+        findings.partition(|finding| ["backup", "protection"].contains(&text(finding, "check")));
+    let has_gap = |check: &str| gaps.iter().any(|finding| finding["check"] == check);
     report.code == 0
-        && !gaps.is_empty()
+        && has_gap("backup")
+        && has_gap("protection")
         && match others[..] {
             [] => !fixture.is_unsafe(),
             [only] => fixture.is_unsafe() && recommends_upgrade(only, "info"),
