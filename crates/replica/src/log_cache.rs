@@ -73,6 +73,11 @@ impl LogCache {
         }
     }
 
+    /// The bytes of the committed entries in memory, including those that wait for apply.
+    pub(crate) fn committed_bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn hard_state(&self) -> HardState {
         self.hard_state
     }

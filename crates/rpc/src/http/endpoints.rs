@@ -82,6 +82,8 @@ struct Shared {
     gateway: Gateway,
     activity: Arc<Activity>,
     watch: SyncSender<WatchInput>,
+    /// The limit on keep-alives and other requests that wait for the leader.
+    leader_requests_max: usize,
     /// Held while the report of `/debug/busy` is made.
     busy_report_lock: tokio::sync::Mutex<()>,
 }
@@ -99,6 +101,7 @@ impl HttpEndpoints {
             limits,
             activity: Arc::clone(&link.activity),
             watch: link.watch.clone(),
+            leader_requests_max: link.leader.max_capacity(),
             busy_report_lock: tokio::sync::Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
