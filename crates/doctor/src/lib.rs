@@ -5,6 +5,7 @@
 //! drawing conclusions. `checks` runs the checks on that state and returns a [`Report`], without a
 //! network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
 
+mod bundle;
 mod check;
 mod checks;
 mod gather;
@@ -19,6 +20,7 @@ mod v2;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use bundle::{Bundle, collect_bundle};
 pub use check::Check;
 pub use checks::command_at;
 pub use gather::certificates::common_name_at;

@@ -1,6 +1,7 @@
 //! The command `doctor`, which shows the findings of the crate `doctor`. Upstream etcdctl does not
 //! have this command.
 
+mod bundle;
 mod config;
 mod view;
 
@@ -26,7 +27,7 @@ const UNKNOWN: u8 = 3;
 const OBSERVATION_MIN: Duration = Duration::from_secs(1);
 
 pub(crate) const COMMAND: Command<Action> = Command {
-    subcommands: &[config::COMMAND],
+    subcommands: &[bundle::COMMAND, config::COMMAND],
     ..Command::<Action>::new("doctor", "Diagnoses cluster problems and suggests fixes", run)
         .long(LONG)
         .flags(FLAGS)
