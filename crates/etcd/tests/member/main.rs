@@ -39,6 +39,7 @@ mod portable;
 mod ports;
 mod prefix_quotas;
 mod process;
+mod profiles;
 mod quota;
 mod quota_rules;
 mod readiness;

@@ -1,5 +1,5 @@
-//! Serves the HTTP endpoints (version, health, metrics, hot spots, settings and self-healing) and
-//! routes to the JSON gateway, depending on the port.
+//! Serves the HTTP endpoints (version, health, metrics, profiles, hot spots, settings and
+//! self-healing) and routes to the JSON gateway, depending on the port.
 //!
 //! HTTP/1 requests come from hyper, HTTP/2 requests from the connection's own engine
 //! (`http::streams`).
@@ -11,6 +11,7 @@ mod body;
 mod busy;
 mod checks;
 mod io;
+mod pprof;
 mod route;
 mod scrape;
 mod self_heal;
@@ -272,6 +273,13 @@ impl Shared {
             ClientEndpoint::Backup => return backup::handle(self, request, remote).await,
             ClientEndpoint::Standby => return standby::handle(self, request, remote).await,
             ClientEndpoint::Metrics => return scrape::handle(self, request.headers()).await,
+            ClientEndpoint::Profile | ClientEndpoint::ProfileIndex
+                if !self.state.debug_endpoints.serves_profiles =>
+            {
+                return error(StatusCode::NOT_FOUND, "404 page not found");
+            }
+            ClientEndpoint::Profile => return pprof::profile(query).await,
+            ClientEndpoint::ProfileIndex => return pprof::index(request.uri().path()),
             _ if request.method() != Method::GET => return method_not_allowed("GET"),
             ClientEndpoint::Version => return self.version(),
             ClientEndpoint::Vars => return vars::handle(&self.state),
@@ -359,6 +367,8 @@ fn requirement_of(endpoint: ClientEndpoint, method: &Method) -> Requirement {
         | ClientEndpoint::Metrics
         | ClientEndpoint::Version
         | ClientEndpoint::Vars
+        | ClientEndpoint::Profile
+        | ClientEndpoint::ProfileIndex
         | ClientEndpoint::Health
         | ClientEndpoint::Live
         | ClientEndpoint::LiveSerializableRead => Requirement::Nothing,

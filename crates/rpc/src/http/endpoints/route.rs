@@ -98,6 +98,8 @@ fn is_served(endpoint: ClientEndpoint, port: Port) -> bool {
         | ClientEndpoint::ReadyNonLearner => true,
         ClientEndpoint::Version
         | ClientEndpoint::Vars
+        | ClientEndpoint::Profile
+        | ClientEndpoint::ProfileIndex
         | ClientEndpoint::Busy
         | ClientEndpoint::Settings
         | ClientEndpoint::Backup
