@@ -51,6 +51,10 @@ pub struct Config {
     /// in order and drop none. The content of an append message must be durable before its
     /// `responses` are delivered, whether to other members or to this one.
     pub async_storage_writes: bool,
+    /// The application handles snapshots as etcd's server does: it installs one only after the
+    /// entries that it was given before, and sends only snapshots that list their recipient. Raft
+    /// then passes a snapshot on without waiting for apply, and refuses one that omits this member.
+    pub app_manages_snapshots: bool,
     /// Maximum size of the encoded entries in one append message; 0 means one entry per message.
     pub max_size_per_msg: u64,
     /// Maximum size of the encoded committed entries that are passed to the application but not yet
@@ -97,6 +101,7 @@ impl Config {
             heartbeat_tick: 1,
             applied: 0,
             async_storage_writes: false,
+            app_manages_snapshots: false,
             max_size_per_msg: NO_LIMIT,
             max_committed_size_per_ready: 0,
             max_uncommitted_entries_size: 0,

@@ -56,17 +56,16 @@
 //! # Adding a member after a compaction
 //!
 //! A new member starts with an empty storage and without [`RawNode::bootstrap`]. If the leader has
-//! compacted its log, it sends the member a snapshot. As in etcd, a member refuses a snapshot whose
-//! configuration does not list it, which is true of each snapshot from before it was added. No call
-//! fails, but the member does not catch up. To prevent that:
+//! compacted its log, it sends the member a snapshot, which may be from before the member was
+//! added. Call [`RawNode::report_snapshot`] for each snapshot that was sent. Until then, the leader
+//! may send that member nothing else.
 //!
-//! 1. Take a snapshot after applying a configuration change, with the [`ConfState`] that
-//!    [`RawNode::apply_conf_change`] has returned. Do so on each member, since any may lead later.
-//! 2. Call [`RawNode::report_snapshot`] for each snapshot that was sent. Until then, the leader
-//!    sends that member no other.
-//!
-//! Both sides can detect the problem: the leader with [`RawNode::members_needing_newer_snapshot`],
-//! and the new member with [`RawNode::refused_snapshots`]. The same two steps repair it.
+//! A member that runs etcd-io/raft, or has [`Config::app_manages_snapshots`], refuses a snapshot
+//! whose configuration does not list it. For such members, take a snapshot after applying a
+//! configuration change, with the [`ConfState`] that [`RawNode::apply_conf_change`] has returned.
+//! Do so on each member, since any may lead later. Both sides can detect that one is missing: the
+//! leader with [`RawNode::members_needing_newer_snapshot`], and the new member with
+//! [`RawNode::refused_snapshots`].
 //!
 //! # Synchronous and asynchronous storage writes
 //!
@@ -79,8 +78,8 @@
 //! of the two recipients handles its messages in order. When a message is done (for an append:
 //! fsynced), deliver its `responses`: those to this member with [`RawNode::step_local`], the others
 //! over the network. Do not call `advance`. Committed entries are passed to the application only
-//! once they are durable on this member. See etcd-io/raft's doc.go, "Usage with Asynchronous
-//! Storage Writes".
+//! once they are durable on this member, and a snapshot only once the entries before it are
+//! applied. See etcd-io/raft's doc.go, "Usage with Asynchronous Storage Writes".
 //!
 //! # Examples
 //!

@@ -239,8 +239,8 @@ impl<S: Storage> RawNode<S> {
     /// Applies a committed configuration change. The application must call this once for each such
     /// entry, in the order of the log; [`Entry::decode_conf_change`] returns it. Until then, this
     /// member appends no further change as a leader, and does not campaign if its log has one.
-    /// Returns the configuration to store with the next snapshot. If the change adds a member,
-    /// [take that snapshot now](crate#adding-a-member-after-a-compaction).
+    /// Returns the configuration to store with the next snapshot. A new member
+    /// [may need that snapshot now](crate#adding-a-member-after-a-compaction).
     ///
     /// To reject the change, which all members must do alike, pass one that names no member:
     /// `ConfChange::default().to_v2()`.
@@ -398,7 +398,7 @@ impl<S: Storage> RawNode<S> {
         self.raft.trk.progress.iter().for_each(|(id, progress)| visit(id, progress));
     }
 
-    /// On a leader, returns the members that cannot catch up with the storage's snapshot, because
+    /// On a leader, returns the members that may not catch up with the storage's snapshot, because
     /// it does not list them, is older than the compacted entries or is missing; see [the
     /// remedy](crate#adding-a-member-after-a-compaction). A member leaves the list when it is sent
     /// a newer snapshot, catches up or is removed. The list is empty on other members.

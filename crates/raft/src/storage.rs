@@ -71,8 +71,8 @@ pub trait Storage {
     /// Returns the index of the last entry, or the snapshot's if the log is empty.
     fn last_index(&self) -> u64;
 
-    /// Returns the newest snapshot, or the error `SnapshotTemporarilyUnavailable`. A member
-    /// [refuses a snapshot](crate#adding-a-member-after-a-compaction) from before it was added.
+    /// Returns the newest snapshot, or the error `SnapshotTemporarilyUnavailable`. Some members
+    /// [refuse a snapshot](crate#adding-a-member-after-a-compaction) from before they were added.
     fn snapshot(&self) -> Result<Snapshot, StorageError>;
 
     /// Whether [`Storage::entries`] can return the entry at `index` now. A storage may keep applied

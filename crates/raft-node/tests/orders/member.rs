@@ -132,13 +132,14 @@ impl Member {
         true
     }
 
-    /// Does an asynchronous write, whose snapshot overtakes the entries that wait to be applied.
+    /// Does an asynchronous write, whose snapshot may overtake only acknowledged entries.
     pub(crate) fn handle_append(&mut self, history: &mut History) -> bool {
         let Some(message) = self.appends.pop_front() else { return false };
         let Message { term, vote, commit, .. } = message;
         let hard_state = Some(HardState { term, vote, commit }).filter(|state| !state.is_empty());
         self.write(message.snapshot.as_deref(), &message.entries, hard_state);
         if let Some(snapshot) = message.snapshot {
+            assert!(self.applies_late || self.tasks.is_empty(), "a snapshot overtakes entries");
             self.tasks.retain(|task| !matches!(task, Task::Apply(_)));
             self.install(snapshot.metadata, history);
         }

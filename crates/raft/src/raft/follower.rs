@@ -213,7 +213,7 @@ impl<S: Storage> Raft<S> {
         }
         assert!(self.state == StateType::Follower, "{id:x} restores a snapshot as {}", self.state);
         let conf_state = &snapshot.metadata.conf_state;
-        if !conf_state.contains(id) {
+        if !self.accepts_snapshot_of(conf_state) {
             self.refused_snapshots += 1;
             log_line!(
                 self.logger,

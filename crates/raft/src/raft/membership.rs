@@ -72,13 +72,8 @@ impl<S: Storage> Raft<S> {
             return Err(outdated);
         }
         // The changes cannot be applied here, because the application may have rejected some.
-        let has_effect = |entry: &Entry| {
-            let mut tracker = self.trk.clone();
-            let change = entry.decode_conf_change().ok().flatten();
-            change.is_some_and(|change| apply_to(&mut tracker, &change).is_ok())
-                && tracker.config != self.trk.config
-        };
-        if self.log.conf_changes(index, applied).iter().any(has_effect) {
+        let changes = self.log.conf_changes(index, applied);
+        if decode_changes(&changes).any(|change| self.has_effect(&change)) {
             return Err(outdated);
         }
         Ok(())
@@ -96,22 +91,51 @@ impl<S: Storage> Raft<S> {
             1 => self.log.last_index(),
             _ => return true,
         };
-        !self.log.conf_changes(self.log.applying, last).is_empty()
+        !self.log.conf_changes(self.log.applying, last).is_empty() || self.has_lost_commit_index()
+    }
+
+    /// Whether another change follows a change of the voters that is not known to be committed. A
+    /// leader has then committed the first, and a crash has kept the entries without their commit
+    /// index. The configuration may be two changes old until a leader sends that index again.
+    // DIFF(etcd): etcd campaigns, and may then replace committed entries.
+    fn has_lost_commit_index(&self) -> bool {
+        if known_bugs::known_bug!("torn-write-revives-old-membership") {
+            return false;
+        }
+        let mut changes = self.log.conf_changes(self.log.committed, self.log.last_index());
+        changes.pop();
+        decode_changes(&changes)
+            .any(|change| !self.keeps_voters(&change) && self.has_effect(&change))
+    }
+
+    fn has_effect(&self, change: &ConfChangeV2) -> bool {
+        let mut tracker = self.trk.clone();
+        apply_to(&mut tracker, change).is_ok() && tracker.config != self.trk.config
+    }
+
+    fn keeps_voters(&self, change: &ConfChangeV2) -> bool {
+        !change.is_leave_joint()
+            && change.changes.iter().all(|single| {
+                single.change_type != ConfChangeType::AddNode
+                    && !self.trk.config.voters.contains(single.node_id)
+            })
+    }
+
+    /// Whether a snapshot with this configuration may replace the state. A new member may need one
+    /// from before it was added. The entries after it then add the member, as in a whole log.
+    // DIFF(etcd): etcd refuses that snapshot, and a cluster that needs the member's vote stops.
+    pub(super) fn accepts_snapshot_of(&self, conf_state: &ConfState) -> bool {
+        let id = self.config.id;
+        let is_new = !self.trk.progress.contains(id);
+        conf_state.contains(id)
+            || (is_new && !conf_state.voters.is_empty() && !self.config.app_manages_snapshots)
     }
 
     /// Whether a change in the log that the configuration does not include yet concerns a voter.
     pub(super) fn may_voters_change(&self) -> bool {
-        let keeps_voters = |change: &ConfChangeV2| {
-            !change.is_leave_joint()
-                && change.changes.iter().all(|single| {
-                    single.change_type != ConfChangeType::AddNode
-                        && !self.trk.config.voters.contains(single.node_id)
-                })
-        };
         let later = self.log.conf_changes(self.log.applying, self.log.last_index());
-        let mut later = later.iter().filter_map(|entry| entry.decode_conf_change().ok().flatten());
-        !self.pending_changes.awaited().all(keeps_voters)
-            || !later.all(|change| keeps_voters(&change))
+        !self.pending_changes.awaited().all(|change| self.keeps_voters(change))
+            || !decode_changes(&later).all(|change| self.keeps_voters(&change))
     }
 
     /// On a leader, leaves a joint configuration that has `auto_leave` once it is fully applied.
@@ -182,4 +206,8 @@ pub(super) fn omits_initial_members(entries: &[Entry]) -> bool {
 fn apply_to(tracker: &mut ProgressTracker, change: &ConfChangeV2) -> Result<(), ConfChangeError> {
     (tracker.config, tracker.progress) = Changer { tracker, last_index: 0 }.change(change)?;
     Ok(())
+}
+
+fn decode_changes(entries: &[Entry]) -> impl Iterator<Item = ConfChangeV2> {
+    entries.iter().filter_map(|entry| entry.decode_conf_change().ok().flatten())
 }

@@ -51,9 +51,19 @@ impl<S: Storage> Raft<S> {
         );
     }
 
+    /// Whether a snapshot from the leader must wait until the entries before it are applied.
+    // DIFF(etcd): with asynchronous writes, etcd may apply those entries on top of the snapshot.
+    #[inline]
+    pub(crate) const fn snapshot_awaits_apply(&self) -> bool {
+        self.config.async_storage_writes
+            && !self.config.app_manages_snapshots
+            && self.log.applying > self.log.applied
+            && self.log.next_unstable_snapshot().is_some()
+    }
+
     pub(super) fn applied_snapshot(&mut self, snapshot: Option<&Snapshot>) {
         if let Some(snapshot) = snapshot {
-            // With asynchronous writes, the application skips the entries before the snapshot.
+            // An application that manages snapshots may skip the entries before this one.
             self.pending_changes.discard_to(snapshot.metadata.index);
             self.applied_snapshot_at(snapshot.metadata.index);
         }

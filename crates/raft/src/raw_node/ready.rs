@@ -20,9 +20,8 @@ use crate::trace::TraceEventType;
 /// `messages` while it writes (thesis §10.2.1), a follower must not.
 ///
 /// With `async_storage_writes`, `messages` contains all storage work, and the other fields except
-/// `read_states` and `soft_state` are just for information. A snapshot may then be installed while
-/// older entries still wait to be applied; the application must skip those at or before the
-/// snapshot's index.
+/// `read_states` and `soft_state` are just for information. A snapshot, and all writes after it,
+/// then wait until the earlier `StorageApply` messages are acknowledged.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// The leader and this member's role, if either has changed.
@@ -42,10 +41,8 @@ pub struct Ready {
     pub messages: Vec<Message>,
     /// Whether `entries` and `hard_state` must be durable before `messages` are sent; a `snapshot`
     /// always must. This is false if only the commit index has changed, which may be lost in a
-    /// crash. But if entries that are written later become durable, the commit index must be
-    /// durable too. Otherwise a member could restart with a second configuration change in its log
-    /// without knowing that the first is committed, and win an election in an outdated
-    /// configuration.
+    /// crash. A member that keeps later configuration changes without it may be unable to campaign
+    /// until it hears from a leader, so make it durable with the next entries.
     pub must_sync: bool,
 }
 
@@ -97,6 +94,9 @@ impl<S: Storage> RawNode<S> {
     /// Whether [`ready`](Self::ready) would return any work. This is a cheap check.
     pub fn has_ready(&self) -> bool {
         let raft = &self.raft;
+        if raft.snapshot_awaits_apply() {
+            return self.has_ready_without_writes();
+        }
         let hard_state = raft.hard_state();
         !raft.outbox.msgs.is_empty()
             || !raft.outbox.msgs_after_append.is_empty()
@@ -117,6 +117,9 @@ impl<S: Storage> RawNode<S> {
     #[inline]
     pub fn ready(&mut self) -> Ready {
         assert!(!self.has_unacked_ready, "two accepted Ready structs without call to Advance");
+        if self.raft.snapshot_awaits_apply() {
+            return self.ready_without_writes();
+        }
         self.raft.send_proposals();
         let raft = &mut self.raft;
         let soft_state = raft.soft_state();

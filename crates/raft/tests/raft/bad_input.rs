@@ -252,8 +252,11 @@ fn a_storage_without_its_state_starts_no_member() {
         "unable to restore config: removed all voters"
     );
     let twice = ConfState { learners: vec![2], ..voters(vec![1, 2]) };
-    let text = start(HardState::default(), twice);
-    assert!(text.starts_with("stored config contradicts itself: ConfState {"), "{text}");
+    let not_joint = ConfState { auto_leave: Some(true), ..voters(vec![1]) };
+    for conf_state in [twice, not_joint, voters(vec![1, 1])] {
+        let text = start(HardState::default(), conf_state);
+        assert!(text.starts_with("stored config contradicts itself: ConfState {"), "{text}");
+    }
 }
 
 /// Returns a leader whose follower needs stored entries, right after the storage has become faulty.
@@ -393,10 +396,15 @@ fn malformed_proposals_are_rejected() {
     assert_eq!(error_text(node.propose_entries(Vec::new())), rejected("no entries"));
     let data = Bytes::from_static(b"\xff");
     let broken = Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() };
-    assert_eq!(
-        error_text(node.propose_entries(vec![broken])),
-        rejected("malformed configuration change")
-    );
+    let data = Bytes::from_static(&[8, 7]);
+    let unknown_transition =
+        Entry { entry_type: EntryType::ConfChangeV2, data, ..Entry::default() };
+    for entry in [broken, unknown_transition] {
+        assert_eq!(
+            error_text(node.propose_entries(vec![entry])),
+            rejected("malformed configuration change")
+        );
+    }
     assert!(!node.has_ready());
 }
 
@@ -560,6 +568,10 @@ fn messages_of_no_correct_peer_are_rejected_and_change_nothing() {
         ),
         (
             Message { context: vec![1; 8].into(), ..from_2(HeartbeatResp) },
+            "MsgHeartbeatResp from 2: echoes a read that was not asked for",
+        ),
+        (
+            Message { context: vec![0].into(), ..from_2(HeartbeatResp) },
             "MsgHeartbeatResp from 2: echoes a read that was not asked for",
         ),
     ];

@@ -350,6 +350,23 @@ fn a_pre_vote_counts_only_for_the_term_that_it_was_granted_for() {
     }
 }
 
+/// Two rounds in one term ask the same question, and etcd's responses do not name their round. So a
+/// late response starts an election, but it is no vote in it.
+#[test]
+fn a_pre_vote_of_an_earlier_round_elects_nobody() {
+    let mut node = node(Config { pre_vote: true, ..Config::new(1) }, &[1, 2, 3], &[]);
+    node.campaign().expect("a voter");
+    node.step(message(MessageType::Heartbeat, 2, 1)).expect("a heartbeat");
+    node.campaign().expect("a voter");
+    for from in [3, 3, 2] {
+        node.step(message(MessageType::PreVoteResp, from, 2)).expect("a pre-vote");
+        drain_ready(&mut node);
+        let status = node.basic_status();
+        assert_eq!(status.soft_state.raft_state, StateType::Candidate);
+        assert_eq!(status.hard_state, HardState { term: 2, vote: 1, commit: 10 });
+    }
+}
+
 /// The remaining voter may have committed entries that the removed leader does not know.
 #[test]
 fn a_removed_leader_needs_the_only_voter_to_confirm_a_read() {

@@ -172,6 +172,32 @@ fn a_change_that_a_snapshot_has_overtaken_leaves_its_configuration_alone() {
     assert_eq!(node.status().config.to_string(), "voters=(1 2 3)");
 }
 
+#[test]
+fn a_candidate_that_applies_its_own_removal_does_not_lead() {
+    let mut node = follower(&[change(RemoveNode, 1)]);
+    assert!(campaigns(&mut node));
+    drain(&mut node);
+    node.apply_conf_change(&change(RemoveNode, 1)).expect("possible");
+    for from in [2, 3] {
+        node.step(Message { from, term: 2, ..from_2(MessageType::VoteResp) }).expect("a vote");
+    }
+    assert_eq!(node.basic_status().soft_state.raft_state, StateType::Candidate);
+}
+
+#[test]
+fn a_read_is_served_when_a_late_change_causes_the_first_commit_of_a_term() {
+    let changes = [change(RemoveNode, 3), change(RemoveNode, 2)];
+    let mut node = follower(&changes);
+    node.apply_conf_change(&changes[0]).expect("possible");
+    assert!(campaigns(&mut node));
+    drain(&mut node);
+    node.step(Message { term: 2, ..from_2(MessageType::VoteResp) }).expect("a vote");
+    node.read_index("read".into());
+    assert!(drain(&mut node).read_states.is_empty());
+    node.apply_conf_change(&changes[1]).expect("possible");
+    assert_eq!(drain(&mut node).read_states.len(), 1);
+}
+
 // ---- joint configurations ----
 
 fn joint_leader() -> Node {
@@ -188,6 +214,16 @@ fn an_empty_change_is_admitted_only_if_it_leaves_a_joint_configuration() {
         let empty = ConfChangeV2 { transition, ..ConfChangeV2::default() };
         assert_eq!(admits(&mut joint_leader(), &empty), transition == Auto);
         assert!(!admits(&mut leader(Config::new(1), 1), &empty));
+    }
+}
+
+#[test]
+fn the_status_shows_whether_a_joint_configuration_is_left_automatically() {
+    for transition in [JointImplicit, JointExplicit] {
+        let joint = ConfChangeV2 { transition, ..change(AddNode, 4) };
+        let mut node = follower(std::slice::from_ref(&joint));
+        node.apply_conf_change(&joint).expect("possible");
+        assert_eq!(node.status().config.clone().auto_leave, transition == JointImplicit);
     }
 }
 
@@ -250,6 +286,29 @@ fn a_restart_may_have_applied_more_than_the_stored_commit_index() {
 }
 
 #[test]
+fn a_member_that_has_lost_the_commit_of_a_change_campaigns_only_after_it_is_sent_again() {
+    let restart = |changes: &[ConfChangeV2]| {
+        let mut storage = follower(changes).storage().clone();
+        storage.set_hard_state(HardState { term: 1, vote: 0, commit: 1 });
+        RawNode::new(Config::new(1), storage).expect("it starts")
+    };
+    let last = change(RemoveNode, 2);
+    let joint = ConfChangeV2 { transition: JointExplicit, ..change(AddNode, 4) };
+    for first in [change(AddNode, 4), change(RemoveNode, 3), change(AddLearnerNode, 3), joint] {
+        assert!(campaigns(&mut restart(std::slice::from_ref(&first))));
+        let mut node = restart(&[first.clone(), last.clone()]);
+        assert!(!campaigns(&mut node), "{first:?}");
+        node.step(Message { commit: 2, ..from_2(MessageType::Heartbeat) }).expect("a heartbeat");
+        drain(&mut node);
+        node.apply_conf_change(&first).expect("possible");
+        assert!(campaigns(&mut node), "{first:?}");
+    }
+    for keeps_voters in [change(AddLearnerNode, 4), change(AddNode, 3)] {
+        assert!(campaigns(&mut restart(&[keeps_voters, last.clone()])));
+    }
+}
+
+#[test]
 fn a_bootstrap_keeps_the_vote_and_hides_no_member() {
     let peers = [1, 2].map(|id| Peer { id, ..Peer::default() });
     let mut node = RawNode::new(Config::new(1), MemoryStorage::new()).expect("a valid config");
@@ -262,6 +321,49 @@ fn a_bootstrap_keeps_the_vote_and_hides_no_member() {
 }
 
 // ---- snapshots and compactions ----
+
+#[test]
+fn an_asynchronous_snapshot_waits_until_the_entries_before_it_are_applied() {
+    let start = |app_manages_snapshots| {
+        let config = Config { async_storage_writes: true, app_manages_snapshots, ..Config::new(1) };
+        let mut node = RawNode::new(config, follower(&[change(AddNode, 4)]).storage().clone())
+            .expect("it restarts");
+        let apply = node.ready().messages.pop().expect("an entry to apply");
+        let snapshot = Some(Box::new(snapshot(9, &[1, 2, 3])));
+        node.step(Message { snapshot, term: 2, ..from_2(MessageType::Snap) }).expect("a snapshot");
+        let entries = vec![Entry { term: 2, index: 10, ..Entry::default() }];
+        node.step(Message { term: 2, index: 9, log_term: 1, entries, ..from_2(MessageType::App) })
+            .expect("an append");
+        (node, apply)
+    };
+    assert!(start(true).0.ready().snapshot.is_some());
+
+    // The member still responds to heartbeats, but writes and acknowledges nothing.
+    let (mut node, apply) = start(false);
+    node.step(Message { term: 2, ..from_2(MessageType::Heartbeat) }).expect("a heartbeat");
+    assert!(node.has_ready());
+    let sent: Vec<_> = node.ready().messages.iter().map(|m| m.msg_type).collect();
+    assert_eq!(sent, [MessageType::HeartbeatResp]);
+    assert!(!node.has_ready());
+
+    apply.responses.into_iter().for_each(|m| node.step_local(m).expect("an acknowledgement"));
+    assert!(node.has_ready());
+    let append = node.ready().messages.pop().expect("a write");
+    assert_eq!(append.snapshot.expect("the snapshot").metadata.index, 9);
+    assert_eq!((append.term, append.commit, append.entries.len()), (2, 9, 1));
+    let acknowledged = append.responses.iter().filter(|m| m.to == 2).map(|m| m.index);
+    assert_eq!(acknowledged.collect::<Vec<_>>(), [9, 10]);
+}
+
+#[test]
+fn a_member_refuses_a_snapshot_without_voters_or_that_drops_it() {
+    let new = RawNode::new(Config::new(1), MemoryStorage::new()).expect("a valid config");
+    for (mut node, voters) in [(new, &[][..]), (follower(&[]), &[2, 3])] {
+        let snapshot = Some(Box::new(snapshot(9, voters)));
+        node.step(Message { snapshot, ..from_2(MessageType::Snap) }).expect("a snapshot");
+        assert_eq!(node.refused_snapshots(), 1);
+    }
+}
 
 #[test]
 fn a_leader_reports_a_follower_that_no_snapshot_can_help() {
