@@ -107,9 +107,10 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
         Kind::Urls => server::Url::parse_list(value).map(drop),
         Kind::Choice(choices) if choices.contains(&value) => Ok(()),
         Kind::Choice(choices) if flag.is(&table::V2_DEPRECATION) => {
-            // DIFF(etcd): etcd 3.7 rejects `not-yet`, the default of etcd 3.5. Like `write-only`,
-            // it lets no v2 key be dropped.
-            match value.split(',').find(|phase| *phase != "not-yet" && !choices.contains(phase)) {
+            match value.split(',').find(|choice| !choices.contains(choice)) {
+                Some(phase @ "not-yet") => Err(format!(
+                    "invalid value {phase:?}; remove the setting, because the v2 store is gone"
+                )),
                 Some(unknown) => Err(format!("invalid value {unknown:?}")),
                 None => Ok(()),
             }

@@ -28,7 +28,7 @@ fn go_syntax() {
         ("--max-txn-ops=-1", "invalid value \"-1\" for flag -max-txn-ops: parse error"),
         ("--max-txn-ops=many", "invalid value \"many\" for flag -max-txn-ops: parse error"),
         ("--initial-cluster-state=zzz", "invalid value \"zzz\" for flag -initial-cluster-state: invalid value"),
-        ("--v2-deprecation=never", "invalid value \"never\" for flag -v2-deprecation: invalid value \"never\""),
+        ("--v2-deprecation=not-yet", "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\"; remove the setting, because the v2 store is gone"),
         ("--cors=http://a", "invalid value \"http://a\" for flag -cors: URL address does not have the form \"host:port\": http://a"),
         ("--cors=*", r#"[("cors", "*")] []"#),
         ("--cluster-active-size=3", r#"[("cluster-active-size", "3")] []"#),

@@ -143,12 +143,3 @@ fn a_former_name_beside_a_file_is_reported_as_ignored() {
         assert!(text.contains("these are ignored") && text.contains("mlock"), "{text}");
     }
 }
-
-#[test]
-fn the_v2_phase_that_etcd_3_5_has_by_default_is_accepted() {
-    for way in WAYS {
-        let options = read(&[(way, "v2-deprecation=not-yet")]);
-        let is_deprecation = |diagnostic: &&Diagnostic| matches!(diagnostic, Diagnostic::Warning(text) if text.contains("is deprecated"));
-        assert!(warnings(&options).iter().all(is_deprecation), "{way:?}");
-    }
-}

@@ -47,7 +47,7 @@ fn a_command_line_that_cannot_be_parsed_is_code_2() {
         (&["--name"], "flag needs an argument: -name"),
         (&["--pre-vote=maybe"], "invalid boolean value \"maybe\" for -pre-vote: parse error"),
         (&["--initial-cluster-state", "zzz"], "invalid value \"zzz\" for flag -initial-cluster-state: invalid value"),
-        (&["--v2-deprecation", "never"], "invalid value \"never\" for flag -v2-deprecation: invalid value \"never\""),
+        (&["--v2-deprecation", "not-yet"], "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\""),
         (&["--feature-gates", "Foo=true"], "invalid value \"Foo=true\" for flag -feature-gates: unrecognized feature gate: Foo"),
     ];
     for (flags, expected) in table {
