@@ -34,7 +34,11 @@ impl Queue {
     /// The queue of this name.
     #[must_use]
     pub fn new(client: &Client, name: &str) -> Self {
-        let items = KeySet::numbered(name);
+        // The items of the priority queue `m` are below names such as `m/00001`.
+        let items = match name.rsplit_once('/') {
+            Some((_, last)) if is_priority(last.as_bytes()) => KeySet::new(name, is_time),
+            _ => KeySet::numbered(name),
+        };
         let layout = Layout { items, order: SortTarget::Mod, returned_key: |kv| kv.key.clone() };
         let consumer = Consumer::new(client, name, layout);
         Self { client: client.clone(), name: name.to_owned(), consumer }
@@ -119,8 +123,16 @@ impl PriorityQueue {
 /// Whether this is what follows the name of a priority queue in the key of an item.
 fn is_priority_and_place(suffix: &[u8]) -> bool {
     let mut parts = suffix.splitn(2, |&byte| byte == b'/');
-    let priority = parts.next().unwrap_or_default();
-    priority.len() >= PRIORITY_DIGITS && is_number(priority) && parts.next().is_some_and(is_place)
+    parts.next().is_some_and(is_priority) && parts.next().is_some_and(is_place)
+}
+
+fn is_priority(part: &[u8]) -> bool {
+    part.len() >= PRIORITY_DIGITS && is_number(part)
+}
+
+/// Whether this is a time in nanoseconds, which has 19 digits, and not a sequence number.
+fn is_time(part: &[u8]) -> bool {
+    is_number(part) && !is_place(part)
 }
 
 /// Whether this is what follows the priority: a sequence number, or the form of [`key_at_front`].

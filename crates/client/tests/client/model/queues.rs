@@ -151,6 +151,19 @@ fn queues_take_only_their_own_items() {
     });
 }
 
+#[test]
+fn a_queue_that_is_named_like_a_priority_is_independent() {
+    with_member(async |client| {
+        let priorities = AnyQueue::new(Kind::Priority, &client, "m");
+        let fifo = AnyQueue::new(Kind::Fifo, &client, "m/00001");
+        priorities.enqueue("urgent").await.expect("enqueue");
+        fifo.enqueue("plain").await.expect("enqueue");
+        assert_eq!(fifo.drain().await, ["plain"]);
+        fifo.enqueue("plain").await.expect("enqueue");
+        assert_eq!(priorities.drain().await, ["urgent"]);
+    });
+}
+
 /// The dropped call's item arrives at once, or after the queue was drained.
 #[test]
 fn an_enqueue_that_is_dropped_at_any_point_adds_at_most_its_item() {
