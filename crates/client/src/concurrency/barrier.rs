@@ -1,15 +1,15 @@
 //! Barriers: waiting until one is released, and waiting for other participants.
 
-use api::mvccpb::event::EventType;
+mod group;
+
 use bytes::Bytes;
 
 use super::Session;
-use super::key::{CreatedKey, first_kv, retry_transient, wait_delete, wait_event};
-use super::key_set::KeySet;
+use super::key::{CreatedKey, retry_transient, wait_delete};
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::op::{Compare, Comparison, Delete, Get, Put, Txn};
-use crate::{GetResponse, SortOrder, SortTarget};
+use crate::op::{Compare, Comparison, Delete, Put, Txn};
+use group::{EntryTask, Group};
 
 /// A barrier. Everything that waits for it continues when it is released.
 #[derive(Clone, Debug)]
@@ -76,9 +76,9 @@ impl Barrier {
 /// they leave. It can be used for any number of rounds.
 #[derive(Debug)]
 pub struct DoubleBarrier {
-    session: Session,
-    key: String,
-    participant_count: usize,
+    group: Group,
+    /// The task of an `enter` that has not returned.
+    entry_task: Option<EntryTask>,
     /// The key of this participant, while it is inside.
     participant_key: Option<CreatedKey>,
     /// The revision at which the last round of this participant was complete. Newer keys belong to
@@ -87,105 +87,54 @@ pub struct DoubleBarrier {
 }
 
 impl DoubleBarrier {
-    /// The barrier with this key, for `participant_count` participants.
+    /// The barrier with this key, for `count` participants.
     #[must_use]
     pub fn new(session: &Session, key: &str, count: usize) -> Self {
         Self {
-            session: session.clone(),
-            key: key.to_owned(),
-            participant_count: count,
+            group: Group { session: session.clone(), key: key.to_owned(), size: count },
+            entry_task: None,
             participant_key: None,
             ready_revision: i64::MAX,
         }
     }
 
-    fn waiters_prefix(&self) -> String {
-        format!("{}/waiters", self.key)
-    }
-
-    fn ready_key(&self) -> String {
-        format!("{}/ready", self.key)
-    }
-
-    /// Returns the participants that are inside, in the order in which they entered.
-    async fn participants(&self) -> Result<GetResponse> {
-        let waiters = KeySet::numbered(&self.waiters_prefix());
-        let get = self.session.client().get(waiters.prefix()).prefix();
-        let mut response = get.sort(SortTarget::Create, SortOrder::Ascend).await?;
-        response.kvs.retain(|kv| waiters.contains(&kv.key));
-        Ok(response)
-    }
-
     /// Enters, and waits until all participants have entered, as long as the session lives.
     ///
-    /// If the future is dropped, this participant leaves before its next attempt begins.
+    /// The future can be dropped, and the method called again. The key of this participant is
+    /// deleted then, so the others do not wait for it in [`DoubleBarrier::leave`]. If all had
+    /// entered before that, it still belongs to their round, and the next call returns at once.
     ///
     /// # Errors
     /// [`Error::TooManyClients`] if all participants have already entered,
     /// [`Error::SessionExpired`] if the session ends; another error if one of the first calls
     /// fails.
     pub async fn enter(&mut self) -> Result<()> {
+        if self.finish_dropped_entry().await? {
+            return Ok(());
+        }
         // This participant must not count twice.
         self.delete_participant_key().await?;
-        if self.participants().await?.kvs.len() >= self.participant_count {
+        if self.group.participants().await?.kvs.len() >= self.group.size {
             return Err(Error::TooManyClients);
         }
-        let (attempt, create_revision) =
-            self.session.enqueue_unique_key(&self.waiters_prefix()).await?;
-        let participants = retry_transient(self.session.client(), || self.participants());
-        let participants = self.session.while_alive(participants).await?;
-        let last = participants.kvs.get(self.participant_count.saturating_sub(1));
-        if last.is_some_and(|last| create_revision > last.create_revision) {
-            attempt.leave().await;
-            return Err(Error::TooManyClients);
-        }
-        let created = CreatedKey { key: attempt.key().clone(), create_revision };
-        self.ready_revision = if last.is_some_and(|last| create_revision == last.create_revision) {
-            self.session.while_alive(self.report_ready(&created)).await?
-        } else {
-            self.session.while_alive(self.wait_ready(create_revision)).await?
-        };
-        self.participant_key = Some(created);
-        attempt.hold(create_revision);
+        let (entry, task) = self.group.start_entry();
+        self.entry_task = Some(task);
+        let entered = entry.wait().await;
+        self.entry_task = None;
+        let (key, ready_revision) = entered?;
+        self.participant_key = Some(key);
+        self.ready_revision = ready_revision;
         Ok(())
     }
 
-    /// Reports as the last participant that all are inside, and returns the revision of that. The
-    /// conditions keep a late request from letting the next round in.
-    async fn report_ready(&self, CreatedKey { key, create_revision }: &CreatedKey) -> Result<i64> {
-        let client = self.session.client();
-        let report = Txn::new()
-            .when(Compare::create_revision(key.clone(), Comparison::Equal, *create_revision))
-            .when(Compare::mod_revision(self.ready_key(), Comparison::Less, *create_revision))
-            .then(Put::new(self.ready_key(), ""))
-            .otherwise(Get::new(self.ready_key()));
-        let response = retry_transient(client, || client.txn_idempotent(report.clone())).await?;
-        if response.succeeded {
-            return Ok(response.header().revision);
-        }
-        let reported_at = first_kv(&response, 0).map(|kv| kv.mod_revision);
-        reported_at.filter(|revision| revision > create_revision).ok_or(Error::SessionExpired)
-    }
-
-    /// Waits until the last participant has reported that all are inside, and returns the revision
-    /// of that. It comes after `entered_at`.
-    async fn wait_ready(&self, entered_at: i64) -> Result<i64> {
-        let client = self.session.client();
-        let mut start_revision = entered_at;
-        loop {
-            let ready = || {
-                let watch = client.watch(self.ready_key()).start_revision(start_revision);
-                wait_event(watch, EventType::Put, |_| true)
-            };
-            if let Some(kv) = retry_transient(client, ready).await? {
-                return Ok(kv.mod_revision);
-            }
-            let response = retry_transient(client, || client.get(self.ready_key())).await?;
-            if let Some(kv) = response.kvs.first().filter(|kv| kv.mod_revision >= entered_at) {
-                return Ok(kv.mod_revision);
-            }
-            start_revision = response.header().revision.saturating_add(1);
-        }
+    /// Waits for the outcome of a dropped `enter`. Returns whether it was counted for a round.
+    async fn finish_dropped_entry(&mut self) -> Result<bool> {
+        let Some(task) = &mut self.entry_task else { return Ok(false) };
+        let outcome = async { Ok(task.await.ok().flatten()) };
+        let ready_revision = self.group.session.while_alive(outcome).await?;
+        self.entry_task = None;
+        self.ready_revision = ready_revision.unwrap_or(self.ready_revision);
+        Ok(ready_revision.is_some())
     }
 
     /// Leaves, and waits until all participants of this round have left.
@@ -195,9 +144,10 @@ impl DoubleBarrier {
     /// # Errors
     /// If a request fails.
     pub async fn leave(&mut self) -> Result<()> {
-        let client = self.session.client().clone();
+        self.finish_dropped_entry().await?;
+        let client = self.group.session.client().clone();
         loop {
-            let mut participants = retry_transient(&client, || self.participants()).await?;
+            let mut participants = retry_transient(&client, || self.group.participants()).await?;
             // DIFF(etcd): clientv3 also waits for those that have entered again, which wait for it.
             participants.kvs.retain(|kv| kv.create_revision < self.ready_revision);
             let (Some(first), Some(last)) = (participants.kvs.first(), participants.kvs.last())
@@ -206,9 +156,13 @@ impl DoubleBarrier {
             };
             let is_first = self.participant_key.as_ref().is_some_and(|own| own.key == first.key);
             if is_first && participants.kvs.len() == 1 {
-                let is_this_round =
-                    Compare::mod_revision(self.ready_key(), Comparison::Equal, self.ready_revision);
-                let reset = Txn::new().when(is_this_round).then(Delete::new(self.ready_key()));
+                let is_this_round = Compare::mod_revision(
+                    self.group.ready_key(),
+                    Comparison::Equal,
+                    self.ready_revision,
+                );
+                let reset =
+                    Txn::new().when(is_this_round).then(Delete::new(self.group.ready_key()));
                 client.txn_idempotent(reset).await?;
                 return self.delete_participant_key().await;
             }
@@ -224,7 +178,7 @@ impl DoubleBarrier {
 
     async fn delete_participant_key(&mut self) -> Result<()> {
         if let Some(CreatedKey { key, create_revision }) = &self.participant_key {
-            self.session.attempt(key.clone()).release(*create_revision).await?;
+            self.group.session.attempt(key.clone()).release(*create_revision).await?;
         }
         self.participant_key = None;
         Ok(())

@@ -1,12 +1,14 @@
 //! No client passes a barrier too early, and each passes it in each round.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use api::service::Rpc;
 use client::concurrency::{Barrier, DoubleBarrier};
 use client::{Error, Result};
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, select_all};
+use tokio::time::timeout;
 
 use super::link::Fault;
 use super::{Actor, check, drop_at};
@@ -211,6 +213,58 @@ fn participants_enter_and_leave_together_in_each_round() {
     });
 }
 
+#[test]
+fn a_dropped_enter_that_was_counted_blocks_nobody_and_passes_when_it_is_repeated() {
+    check(1, 0..1, async |world| {
+        let actor = world.actor().await;
+        let mut barrier = DoubleBarrier::new(&actor.session().await, "d", 2);
+        let mut other = DoubleBarrier::new(&world.session().await, "d", 2);
+        for _ in 0..ROUNDS {
+            let mut call = Box::pin(barrier.enter());
+            tokio::select! {
+                result = &mut call => panic!("{result:?} without the other participant"),
+                _ = wait_for_keys(&world.direct, "d/waiters/", 1) => {}
+            }
+            other.enter().await.expect("enter");
+            drop(call);
+            other.leave().await.expect("leave");
+            barrier.enter().await.expect("enter");
+            barrier.leave().await.expect("leave");
+        }
+    });
+}
+
+#[test]
+fn participants_that_drop_and_repeat_enter_stay_in_the_same_round() {
+    check(1, 0..8, async |world| {
+        let seed = world.seed;
+        let rounds = [const { Cell::new(0) }; PARTICIPANTS];
+        let participate = async |own_round: &Cell<usize>| {
+            let actor = world.actor().await;
+            let delays = [Fault::None, Fault::DelayRequest, Fault::DelayResponse];
+            for rpc in [Rpc::KvRange, Rpc::KvTxn] {
+                actor.link.inject(rpc, (0..100 * ROUNDS).map(|_| delays[actor.below(3)]));
+            }
+            let mut barrier = DoubleBarrier::new(&actor.session().await, "d", PARTICIPANTS);
+            for round in 1..=2 * ROUNDS {
+                own_round.set(round);
+                let mut patience = Duration::ZERO;
+                let entered = loop {
+                    patience += Duration::from_millis(actor.below(12) as u64);
+                    if let Ok(entered) = timeout(patience, barrier.enter()).await {
+                        break entered;
+                    }
+                };
+                entered.expect("enter");
+                assert!(rounds.iter().all(|other| other.get() >= round), "seed {seed}: too early");
+                barrier.leave().await.expect("leave");
+            }
+        };
+        join_all(rounds.iter().map(participate)).await;
+        assert_eq!(count(&world.direct, "d/waiters/").await, 0, "seed {seed}");
+    });
+}
+
 /// A participant whose `enter` fails may have been counted, so the rounds are not the same for all.
 #[test]
 fn no_fault_blocks_a_double_barrier() {
@@ -228,7 +282,7 @@ fn no_fault_blocks_a_double_barrier() {
 }
 
 #[test]
-fn a_participant_that_is_dropped_at_any_point_does_not_count() {
+fn an_enter_that_is_dropped_at_any_point_leaves_no_key() {
     check(1, 0..1, async |world| {
         let actor = world.actor().await;
         let session = actor.session().await;
