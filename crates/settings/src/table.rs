@@ -441,8 +441,8 @@ declare! {
         /// Track hot keys, prefixes and clients, and the slowest requests, for /debug/busy.
         ENABLE_HOT_SPOTS: Bool = flag("enable-hot-spots", "true").not_in_etcd() => config(enable_hot_spots);
 
-        /// Serve the /debug/busy, /debug/settings and /debug/self-heal HTTP endpoints to clients
-        /// that can access all keys on the same port.
+        /// Serve the /debug/backup, /debug/busy, /debug/settings and /debug/self-heal HTTP
+        /// endpoints to clients that can access all keys on the same port.
         ENABLE_DEBUG_PAGES: Bool = flag("enable-debug-pages", "true").critical().not_in_etcd()
             => program(debug_pages);
 

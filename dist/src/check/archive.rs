@@ -21,6 +21,8 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
     for (file, text) in [
         ("README-etcdctl.md", "## etcdctl lease grant"),
         ("README-etcdutl.md", "--bump-revision"),
+        ("systemd/etcd-backup.service", "ExecStart=/usr/local/bin/etcdutl"),
+        ("systemd/production.env", "BACKUP_STORE="),
         ("Documentation/getting-started/install.md", CHECKSUMS),
         ("NOTICE", "The etcd Authors"),
         ("THIRD-PARTY-LICENSES", "rustls@"),

@@ -12,6 +12,8 @@ use crate::text::{DAY, MINUTE, format_duration};
 const BEHIND_MAX: i64 = 10 * MINUTE;
 /// How long a backup may go without verification, as in the alert `EtcdBackupNotVerified`.
 const UNVERIFIED_MAX: i64 = 2 * DAY;
+const RESTART_ADVICE: &str = "# Start the backup process, or read its log. Members forget a retired store when they restart.";
+const VERIFY_ADVICE: &str = "# Run etcdutl backup verify on the store daily, with and without --restore, as in docs/tasks/backup.md.";
 
 pub(super) fn backup(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let responses = cluster.state.backup_reports.iter();
@@ -108,17 +110,17 @@ impl<'a> Store<'a> {
             format!("a backup process reported this {} ago", format_duration(self.silence)),
         ];
         let remedy = if !self.is_current() {
-            "# Start the backup process, or read its log. Members forget a retired store when they restart."
+            Some(RESTART_ADVICE)
         } else if *verification == VerificationState::Passed && !needs_verification {
-            "# None is needed."
+            None
         } else {
-            "# Run etcdutl backup verify on the store daily, with and without --restore, as in docs/tasks/backup.md."
+            Some(VERIFY_ADVICE)
         };
         results.add_finding(
             if needs_attention { Warning } else { Info },
             format!("{state}, and {outcome}"),
             evidence.iter().chain(problem),
-            [remedy],
+            remedy,
         );
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn set_up(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.follow(PAGE, "3. Start the members and the backup")?;
     reader.follow(PAGE, "4. Check the result")?;
     machines.eventually("grep 'and was verified' <(etcdctl doctor)")?;
-    machines.admin("etcdctl endpoint self-heal --cluster | grep -c 'self-heal on' | grep -x 3")?;
+    machines.admin("if grep 'not fully protected' <(etcdctl doctor); then false; fi")?;
     machines.eventually(&format!("sudo etcdutl backup get {STORE} greeting --at 2"))?;
     reader.follow(PAGE, "Try a restore").map(drop)
 }
