@@ -72,11 +72,9 @@ auth:
   # RBAC roles, such as {app: [{access: readwrite, prefix: /app/}, {access: read, key: version}]}.
   roles: {}
 
-# Continuous backup for point-in-time recovery. Runs `etcdutl backup follow`, and `etcdutl backup verify` each day.
+# Continuous backup for point-in-time recovery. Runs `etcdutl backup follow`.
 backup:
   enabled: false
-  # With more than one, the others take over if the active process fails. That needs `store`.
-  replicas: 1
   # s3://BUCKET/PREFIX. Without it, the store is on a volume, which is retained when the chart is uninstalled.
   store: ""
   size: 20Gi
@@ -88,8 +86,6 @@ backup:
   keepDaily: 30d
   # The age public keys to which the backup is encrypted.
   recipients: []
-  # A secret with their private keys, under the name key.txt. Without it, the daily job does not try a restore of an encrypted backup.
-  identitySecret: ""
   extraArgs: []
   resources: {}
 

@@ -78,7 +78,14 @@ spec:
             - --skip-hash-check
             {{- end }}
             {{- if $isS3 }}
-            {{- include "quorate.storeArgs" . | nindent 12 }}
+            {{- /* The backup process's flags for the store, each with its value if that is a word of its own. */}}
+            {{- $isForStore := false }}
+            {{- range $backup.extraArgs }}
+            {{- if hasPrefix "-" . }}{{ $isForStore = regexMatch "^--(s3|store)-" . }}{{ end }}
+            {{- if $isForStore }}
+            - {{ quote . }}
+            {{- end }}
+            {{- end }}
             {{- end }}
             - --set-aside
             - --data-dir=/var/lib/etcd/data

@@ -43,7 +43,6 @@ restore 3
 stays_out
 rm -r data3
 stays_out
-grep -qF 'this member is not restored, and must be restored' log3
 
 cp later.db backup.db
 restore 3

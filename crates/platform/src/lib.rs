@@ -36,7 +36,6 @@ mod process;
 #[cfg(unix)]
 mod program;
 mod resources;
-pub mod sampler;
 #[cfg(unix)]
 pub mod signals;
 mod size;

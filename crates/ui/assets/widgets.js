@@ -43,18 +43,13 @@ export function failure(error, retry) {
   );
 }
 
-// Stands in for a value that is hidden.
+// Stands in for a value that the server has left out as a secret.
 export function secretNote(value, reveal) {
   return h(
     'div.note.plain',
     null,
     icon('lock'),
-    h(
-      'div',
-      null,
-      h('strong', null, 'This value is hidden. '),
-      value.secret ?? 'The switch “Hide values” is on.',
-    ),
+    h('div', null, h('strong', null, 'This value is hidden. '), value.hidden),
     reveal && button('Reveal', reveal),
   );
 }

@@ -4,7 +4,6 @@ mod calls;
 mod fairness;
 mod gateway;
 mod latency;
-mod leasing;
 mod limits;
 mod partitions;
 mod protocol;

@@ -29,7 +29,6 @@ pub(crate) fn options() -> ui::Options {
         write: true,
         manage_users: false,
         user: None,
-        anonymous: None,
         timeout: PATIENCE,
         report: |_| (),
     }
