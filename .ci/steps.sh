@@ -25,7 +25,7 @@ readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} chains)
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
-readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust api fuzz)
+readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust api fuzz libraries)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
 readonly WEEKLY_PARTS=(soaking fuzzing optimised shipped)
@@ -580,6 +580,16 @@ run_fuzz() {
 step fuzz 20m 'the fuzz targets of the parsers compile, and each runs for some seconds' --totals 'fuzz: ' \
     --computes --ignores "$BACKGROUND $(other_tests)"
 step_fuzz() { run_fuzz --seconds 3; }
+
+step libraries 20m 'the comparison of the libraries with their peers passes rustfmt and clippy' --computes \
+    --ignores "$DOCUMENTS $(other_tests bench)"
+step_libraries() {
+    local manifest=bench/libraries/Cargo.toml
+    # apt-get also installs the standard .proto files, which this package recommends.
+    from_debian protoc protobuf-compiler
+    cargo fmt --manifest-path "$manifest" --check
+    cargo clippy --manifest-path "$manifest" --locked --target-dir "$target/libraries" -- -D warnings
+}
 
 # The long searches. With its builds, each part must end within the six hours that GitHub gives a job.
 

@@ -30,6 +30,8 @@ globalThis.searchKeywords = {
     'compact history, defrag defragmentation, auto compaction retention, db size keeps growing, shrink database, reclaim space after delete, old revisions cleanup, fragmented, downgrade version, upgrade 3.5 3.6 3.7 3.8, newer release, check snapshot integrity',
   'tasks/migration':
     'switch from etcd to quorate, replace existing etcd, live migration, zero downtime, rolling in-place, drop-in, supported etcd versions, shadow canary, pin cluster version, v2 to v3 data',
+  'tasks/diagnose':
+    'pprof, cpu profiling, flame graph, high cpu, heap profile, memory leak, support bundle, debug zip, collect diagnostics, report a bug',
   'tasks/monitoring':
     'prometheus scrape, metrics endpoint, grafana dashboard, health check, healthz livez readyz, liveness readiness probe, endpoint health, is cluster healthy, important metrics, exporter, datadog zabbix, rolling restart',
   'tasks/move-stopped':
@@ -78,7 +80,7 @@ globalThis.searchKeywords = {
   'reference/configuration':
     'command line flags, options, parameters, arguments, default values, environment variables, yaml config file, etcd.conf, data-dir location, listen vs advertise urls, initial-cluster-state new existing, snapshot-count, default port',
   'reference/differences':
-    'quorate vs etcd, compatibility, fully compatible, incompatible, unsupported features, missing, known limitations, breaking changes, behaves differently, comparison, fips, pprof profiling, experimental flags removed, flag provided but not defined',
+    'quorate vs etcd, compatibility, fully compatible, incompatible, unsupported features, missing, known limitations, breaking changes, behaves differently, comparison, fips, experimental flags removed, flag provided but not defined',
   'reference/discovery':
     'dns srv records, discovery-srv, discovery token url, discovery.etcd.io, static bootstrap, initial-cluster-token, unknown ip addresses, find peers automatically, dynamic bootstrapping, cluster is full, size key not found',
   'reference/doctor':

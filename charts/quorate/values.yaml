@@ -72,9 +72,11 @@ auth:
   # RBAC roles, such as {app: [{access: readwrite, prefix: /app/}, {access: read, key: version}]}.
   roles: {}
 
-# Continuous backup for point-in-time recovery. Runs `etcdutl backup follow`.
+# Continuous backup for point-in-time recovery. Runs `etcdutl backup follow`, and `etcdutl backup verify` each day.
 backup:
   enabled: false
+  # With more than one, the others take over if the active process fails. That needs `store`.
+  replicas: 1
   # s3://BUCKET/PREFIX. Without it, the store is on a volume, which is retained when the chart is uninstalled.
   store: ""
   size: 20Gi
@@ -86,6 +88,8 @@ backup:
   keepDaily: 30d
   # The age public keys to which the backup is encrypted.
   recipients: []
+  # A secret with their private keys, under the name key.txt. Without it, the daily job does not try a restore of an encrypted backup.
+  identitySecret: ""
   extraArgs: []
   resources: {}
 

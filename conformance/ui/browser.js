@@ -27,7 +27,14 @@ class Tab {
     this.search = this.role('searchbox', 'Search the names of keys');
     page.on('pageerror', (error) => this.problems.push(`uncaught: ${error.message}`));
     page.on('console', (message) => /Content Security Policy/.test(message.text()) && this.problems.push(message.text()));
+    // Whether to agree when the browser asks about leaving the page.
+    this.mayLeave = true;
     page.on('dialog', (dialog) => {
+      if (dialog.type() === 'beforeunload') {
+        if (this.mayLeave) dialog.accept();
+        else dialog.dismiss();
+        return;
+      }
       this.problems.push(`a script has run: ${dialog.message()}`);
       dialog.dismiss();
     });
@@ -96,6 +103,18 @@ class Tab {
   // Waits until the elements have exactly these texts.
   lists(locator, expected) {
     return eventually(async () => assert.deepEqual(await locator.allTextContents(), expected));
+  }
+
+  // Tries to go back and to reload, and checks that the open dialog stays and says `warning`.
+  async staysOnLeaving(warning) {
+    const address = this.page.url();
+    await this.page.evaluate(() => history.back());
+    await this.reads(this.dialog.getByRole('alert'), warning);
+    await eventually(() => assert.equal(this.page.url(), address));
+    this.mayLeave = false;
+    const [question] = await Promise.all([this.page.waitForEvent('dialog'), this.page.evaluate(() => { setTimeout(() => location.reload()); })]);
+    this.mayLeave = true;
+    assert.equal(question.type(), 'beforeunload');
   }
 
   hasFocus(locator) {

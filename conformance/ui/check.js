@@ -8,9 +8,10 @@
 const assert = require('node:assert/strict');
 const path = require('node:path');
 const { Tab, launch } = require('./browser');
+const { Proxy } = require('./proxy');
 const { runEtcdctl, startCluster, startSecureMember, startUi } = require('./servers');
 
-const GROUPS = ['shell', 'keys', 'history', 'secrets', 'folders', 'cluster', 'users', 'usage', 'bad-input', 'accessibility'];
+const GROUPS = ['shell', 'keys', 'history', 'secrets', 'folders', 'cluster', 'health', 'users', 'usage', 'bad-input', 'accessibility'];
 
 async function main([server, etcdctl, folder, portList, only = '']) {
   const ports = portList.split(',').map(Number);
@@ -28,11 +29,16 @@ async function main([server, etcdctl, folder, portList, only = '']) {
       started.push(...[thing].flat());
       return thing;
     };
-    const cluster = async (size) => keep(await startCluster(server, path.join(folder, `case-${index}`), ports.slice(2, 2 + 2 * size)));
+    const cluster = async (size, options) => {
+      const members = keep(await startCluster(server, path.join(folder, `case-${index}`), ports.slice(2, 2 + 2 * size), options));
+      keep(members.flatMap((member) => member.proxy ?? []));
+      return members;
+    };
+    const proxy = async (member) => keep(await Proxy.start(member.url));
     const secureMember = async () => keep(await startSecureMember(server, path.join(folder, `case-${index}`), ports.slice(2), certificates));
     const begun = Date.now();
     try {
-      await run({ etcd, tab, link: ui.link, cluster, secureMember, certificates, ctl, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
+      await run({ etcd, tab, link: ui.link, cluster, proxy, secureMember, certificates, ctl, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
       assert.deepEqual(tab.problems, []);
       console.log(`ok ${name}: ${Date.now() - begun} ms`);
       totals.passed += 1;

@@ -103,7 +103,7 @@ function steps(round) {
 }
 
 async function main([server, etcdctl, folder, portList]) {
-  const [etcd] = await startCluster(server, folder, portList.split(',').map(Number).slice(0, 2), START_PATIENCE);
+  const [etcd] = await startCluster(server, folder, portList.split(',').map(Number).slice(0, 2), { patience: START_PATIENCE });
   await load(etcd);
   const [ui, browser] = await Promise.all([startUi(etcdctl, [etcd], ['--write']), launch()]);
   const times = new Map();

@@ -8,6 +8,7 @@ const fs = require('node:fs');
 const path = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { promisify } = require('node:util');
+const { Proxy } = require('./proxy');
 
 // How long a condition may take. Only a failing case waits so long.
 const PATIENCE = Number(process.env.UI_PATIENCE_MS ?? 40_000);
@@ -44,17 +45,19 @@ class Process {
 
 class Member {
   constructor(binary, folder, name, [clientPort, peerPort]) {
-    Object.assign(this, { binary, folder, name, url: `http://127.0.0.1:${clientPort}`, peer: `http://127.0.0.1:${peerPort}` });
+    Object.assign(this, { binary, folder, name, url: `http://127.0.0.1:${clientPort}`, peerListener: `http://127.0.0.1:${peerPort}` });
+    this.peer = this.peerListener;
   }
 
-  // Starts the process as one of `members`.
-  spawn(members, moreFlags) {
+  // Starts the process as one of `members`. A restart keeps the flags.
+  spawn(members, moreFlags = this.moreFlags) {
+    this.moreFlags = moreFlags;
     const flags = {
       'name': this.name,
       'data-dir': path.join(this.folder, this.name),
       'listen-client-urls': this.url,
       'advertise-client-urls': this.url,
-      'listen-peer-urls': this.peer,
+      'listen-peer-urls': this.peerListener,
       'initial-advertise-peer-urls': this.peer,
       'initial-cluster': members.map(({ name, peer }) => `${name}=${peer}`).join(','),
       'max-request-bytes': 8 << 20,
@@ -81,6 +84,11 @@ class Member {
     await action().finally(() => this.process.child.kill('SIGCONT'));
   }
 
+  // The member's ID in hexadecimal.
+  async id() {
+    return BigInt((await this.call('maintenance/status')).header.member_id).toString(16);
+  }
+
   async call(route, body = {}) {
     const response = await fetch(`${this.url}/v3/${route}`, { method: 'POST', body: JSON.stringify(body) });
     const text = await response.text();
@@ -103,6 +111,11 @@ class Member {
 
   delete(key) {
     return this.call('kv/deleterange', { key: base64(key) });
+  }
+
+  // Removes all history, and returns when it is gone from the database.
+  async compact() {
+    await this.call('kv/compaction', { revision: await this.put('/compacted', ''), physical: true });
   }
 
   // The bytes of a value, or undefined.
@@ -129,10 +142,15 @@ class Member {
   }
 }
 
-// Starts a cluster with one member for each two ports.
-async function startCluster(binary, folder, ports, patience) {
+// Starts a cluster with one member for each two ports. `flags` returns more flags for the member with an index. With `proxied`, the
+// peers reach each member through its `proxy`.
+async function startCluster(binary, folder, ports, { patience, flags, proxied } = {}) {
   const members = Array.from({ length: ports.length / 2 }, (_, index) => new Member(binary, folder, `m${index + 1}`, ports.slice(2 * index)));
-  for (const member of members) member.spawn(members);
+  for (const member of proxied ? members : []) {
+    member.proxy = await Proxy.start(member.peerListener);
+    member.peer = member.proxy.url;
+  }
+  members.forEach((member, index) => member.spawn(members, flags?.(index)));
   await Promise.all(members.map((member) => member.healthy(patience)));
   return members;
 }
@@ -166,4 +184,4 @@ async function startUi(etcdctl, members, flags = []) {
 // Returns the `stdout` and `stderr` of a command, or throws if it fails.
 const runEtcdctl = (etcdctl, member, args) => promisify(execFile)(etcdctl, [`--endpoints=${member.url}`, `--command-timeout=${PATIENCE}ms`, ...args]);
 
-module.exports = { PATIENCE, eventually, runEtcdctl, startCluster, startSecureMember, startUi };
+module.exports = { Member, PATIENCE, eventually, runEtcdctl, startCluster, startSecureMember, startUi };

@@ -149,6 +149,7 @@ first_installation_starts_a_member() {
     etcdctl put new value
     [[ $(stat -c '%U %a' /var/lib/etcd) == 'etcd 700' && -s /etc/default/etcd ]]
     systemctl is-enabled etcd.service
+    [[ -s /usr/share/quorate/production.env && $(systemctl is-enabled etcd-backup.service) == disabled ]]
 }
 
 mountpoint -q /proc || busybox mount -t proc proc /proc

@@ -44,6 +44,8 @@ if [ -d /run/systemd/system ]; then
     if $is_safe; then action=restart; else action=start; fi
     deb-systemd-invoke "$action" etcd.service ||
         echo 'quorate: etcd.service is not ready. For the reason, run: journalctl -u etcd' >&2
+    # The administrator enables the backup, since it needs a store.
+    deb-systemd-invoke try-restart etcd-backup.service || true
 fi
 
 if ! $is_safe; then

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Stops the server before its removal. An upgrade leaves it running.
+# Stops the server and its backup before their removal. An upgrade leaves them running.
 set -e
 
 if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
-    deb-systemd-invoke stop etcd.service || true
+    deb-systemd-invoke stop etcd-backup-verify.timer etcd-backup.service etcd.service || true
 fi

@@ -8,7 +8,7 @@ use crate::command::{run, tool};
 use crate::help::Manual;
 use crate::release::Release;
 use crate::sbom::Sbom;
-use crate::{Result, files};
+use crate::{Result, files, systemd};
 
 /// The name of the archive without `.tar.gz`, and of the directory in it.
 pub(crate) fn name(binaries: &Binaries) -> String {
@@ -31,6 +31,7 @@ pub(crate) fn build(
     }
     files::copy_tracked(&harness::root().join("docs"), &dir.join("Documentation"))?;
     files::copy_source("CHANGELOG.md", &dir.join("CHANGELOG.md"))?;
+    systemd::add(&dir.join("systemd"), &dir.join("systemd"), "/usr/local/bin")?;
     files::copy_licence(&dir)?;
     files::write(&dir.join("THIRD-PARTY-LICENSES"), &sbom.licenses)?;
     files::write(&dir.join("sbom.cdx.json"), &sbom.json)?;

@@ -9,6 +9,8 @@ use crate::release::Release;
 use crate::{Result, files, pgo};
 
 pub(crate) const BINARY_NAMES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
+/// The binary that serves CPU profiles of itself.
+pub(crate) const PROFILED_BINARY: &str = "etcd";
 /// The profile of `Cargo.toml` for binaries that are shipped.
 const PROFILE: &str = "dist";
 
@@ -169,11 +171,13 @@ fn strip(release: &Release, build_dir: &Path) -> Result<Binaries> {
         let symbols = debug.join(format!("{name}.debug"));
         run(objcopy()?.arg("--only-keep-debug").args([&unstripped, &symbols]))?;
         let mut strip = objcopy()?;
-        run(strip.args(["--strip-all", "--add-gnu-debuglink"]).args([
-            symbols,
-            unstripped,
-            dir.join(name),
-        ]))?;
+        match name {
+            // A profile needs the names of the functions. musl's call frame information is in
+            // `.debug_frame`, and without it a stack would end at each system call.
+            PROFILED_BINARY => strip.args(["--strip-debug", "--keep-section=.debug_frame"]),
+            _ => strip.arg("--strip-all"),
+        };
+        run(strip.arg("--add-gnu-debuglink").args([symbols, unstripped, dir.join(name)]))?;
     }
     files::normalize_modes(&dir)?;
     Ok(Binaries { arch, glibc_minor, dir, debug })

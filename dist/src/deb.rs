@@ -1,4 +1,4 @@
-//! The Debian package. Its unit and maintainer scripts are in `dist/debian`.
+//! The Debian package. Its maintainer scripts are in `dist/debian`.
 //!
 //! Purging Debian's `etcd-server` deletes the data, even long after the package was removed.
 //! Debian's policy has one way to be rid of that script: an upgrade of its package. So a release
@@ -13,15 +13,14 @@ use crate::command::{find, output, run, tool};
 use crate::help::Manual;
 use crate::release::{NAME, Release, VERSION, last_commit};
 use crate::sbom::Sbom;
-use crate::{Result, files, man};
+use crate::{Result, files, man, systemd};
 
 /// The files of `dist/debian`, and their places in the package.
-const FILES: [(&str, &str); 8] = [
+const FILES: [(&str, &str); 7] = [
     ("preinst.sh", "DEBIAN/preinst"),
     ("postinst.sh", "DEBIAN/postinst"),
     ("prerm.sh", "DEBIAN/prerm"),
     ("postrm.sh", "DEBIAN/postrm"),
-    ("etcd.service", "usr/lib/systemd/system/etcd.service"),
     ("etcd.default", "usr/share/quorate/etcd.default"),
     ("copyright", "usr/share/doc/quorate/copyright"),
     ("lintian-overrides", "usr/share/lintian/overrides/quorate"),
@@ -69,6 +68,11 @@ pub(crate) fn build(
     for (from, to) in FILES {
         files::copy_source(&format!("dist/debian/{from}"), &tree.join(to))?;
     }
+    systemd::add(
+        &tree.join("usr/lib/systemd/system"),
+        &tree.join("usr/share/quorate"),
+        "/usr/bin",
+    )?;
     add_manuals(manuals, &tree.join("usr/share"))?;
     add_documents(release, sbom, &tree.join("usr/share/doc").join(NAME))?;
     let fields = control(binaries);

@@ -28,6 +28,7 @@ mod pgo;
 mod release;
 mod sbom;
 mod stage;
+mod systemd;
 
 use std::process::ExitCode;
 use std::time::Instant;

@@ -120,6 +120,66 @@ tests:
           - {labels: '{alertname="EtcdCorrupt"}', value: 1}
       - {expr: *firing, eval_time: 4m, exp_samples: []}
 
+  - name: a disk fills, its member exits, and returns with a larger disk
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_disk_available_bytes{job="etcd", instance="m1"}', values: 65e6x4 63e6 stale _x23 1e9x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 1}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 1}
+      - {expr: *firing, eval_time: 32m, exp_samples: []}
+
+  - name: auto-free lives on the free pages of its database
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_disk_available_bytes{job="etcd", instance="m1"}', values: 30e6x5}
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m1"}', values: 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+
+  - name: two full disks stop writes for a while, and neither the quota nor the clients are blamed
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m1"}', values: 1x20 0x10}
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m2"}', values: 1x20 0x10}
+      - {series: 'etcd_server_disk_available_bytes{job="etcd", instance="m1"}', values: 0x20 1e9x10}
+      - {series: 'etcd_debugging_server_alarms{job="etcd", instance="m3", server_id="1", alarm_type="NOSPACE"}', values: 1x20 0x10}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="m1"}', values: 10x31}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="m1"}', values: 100x31}
+      - {series: 'grpc_server_handled_total{job="etcd", instance="m3", grpc_service="etcdserverpb.KV", grpc_code="OK"}', values: 0+100x31}
+      - {series: 'grpc_server_handled_total{job="etcd", instance="m3", grpc_service="etcdserverpb.KV", grpc_code="ResourceExhausted"}', values: 0+100x20 2000x10}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="m1", type="Put", le="1.024"}', values: 0x31}
+      - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="m1", type="Put", le="+Inf"}', values: 0+10x20 200x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 2}
+      - {expr: 'ALERTS{alertstate="pending"}', eval_time: 3m, exp_samples: []}
+      - {expr: *firing, eval_time: 23m, exp_samples: []}
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  - name: a disk is full, and a database is at its quota
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_auto_free_disk_full{job="etcd", instance="m1"}', values: 1x2}
+      - {series: 'etcd_debugging_server_alarms{job="etcd", instance="m1", server_id="2", alarm_type="NOSPACE"}', values: 1x2}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="m2"}', values: 100x2}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="m2"}', values: 100x2}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="EtcdDiskFull"}', value: 1}
+          - {labels: '{alertname="EtcdNoSpace"}', value: 1}
+
   - name: a standby has other data, and is removed
     interval: 1m
     input_series:
@@ -335,6 +395,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
 
+  - name: a certificate for one day has eight hours left, then five, then two
+    interval: 1m
+    input_series:
+      - {series: 'etcd_tls_certificate_expiration_timestamp_seconds{job="etcd", instance="m1"}', values: 28800 18000 7200}
+      - {series: 'etcd_tls_certificate_lifetime_seconds{job="etcd", instance="m1"}', values: 86400x2}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 0m, exp_samples: []}
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="EtcdCertificateExpiresSoon"}', value: 1}
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="EtcdCertificateExpires"}', value: 1}
+
   - name: the backup falls behind
     interval: 1m
     input_series:
@@ -368,6 +444,92 @@ tests:
         eval_time: 3h
         exp_samples:
           - {labels: '{alertname="EtcdBackupFailures"}', value: 1}
+
+  - name: two reconnections of the backup, each of which fails some requests
+    interval: 1m
+    input_series:
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="cluster"}', values: 0x9 3x44 7x180}
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="base"}', values: 0x9 1x44 2x180}
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="store"}', values: 0x9 1x84 2x140}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+      - {expr: *firing, eval_time: 131m, exp_samples: []}
+      - {expr: *firing, eval_time: 140m, exp_samples: []}
+      - {expr: *firing, eval_time: 3h, exp_samples: []}
+
+  - name: the backup keeps losing its connection
+    interval: 1m
+    input_series:
+      - {series: 'etcd_backup_failures_total{job="etcd-backup", instance="b", kind="cluster"}', values: 0+1x150}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1h, exp_samples: []}
+      - expr: *firing
+        eval_time: 140m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupFailures"}', value: 1}
+
+  - name: a spare takes over from a backup process that stays down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd-backup", instance="a"}', values: 1x4 0x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="a"}', values: 1x4 stale}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="a"}', values: 1x4 stale}
+      - {series: 'up{job="etcd-backup", instance="b"}', values: 1x25}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="b"}', values: 1x4 0 1x19}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="b"}', values: 0x5 1x19}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupSpareDown"}', value: 1}
+
+  - name: the active backup process has lost a base, which its spare does not see
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd-backup", instance="a"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="a"}', values: 0x20}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="a"}', values: 1x20}
+      - {series: 'up{job="etcd-backup", instance="b"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="b"}', values: 1x20}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="b"}', values: 0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupBehind"}', value: 1}
+
+  - name: no backup process can take over
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd-backup", instance="a"}', values: 0x20}
+      - {series: 'up{job="etcd-backup", instance="b"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="etcd-backup", instance="b"}', values: 0x20}
+      - {series: 'etcd_backup_active{job="etcd-backup", instance="b"}', values: 0x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupBehind"}', value: 1}
+
+  - name: a verification fails and is repeated, and later none runs
+    interval: 1m
+    input_series:
+      - {series: 'etcd_backup_verification_failed{job="etcd-backup", instance="a", kind="restore"}', values: 0x4 1x4 0x20}
+      - {series: 'etcd_backup_verification_failed{job="etcd-backup", instance="b", kind="restore"}', values: 0x4 1x4 0x20}
+      - {series: 'etcd_backup_unverified_seconds{job="etcd-backup", instance="a"}', values: 86400x4 0x14 172860x9}
+      - {series: 'etcd_backup_unverified_seconds{job="etcd-backup", instance="b"}', values: 86400x4 0x14 172860x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupVerificationFailed"}', value: 1}
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - expr: *firing
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="EtcdBackupNotVerified"}', value: 1}
 
   - name: the backup process starts, and later begins a timeline
     interval: 1m
@@ -426,6 +588,7 @@ tests:
       - {series: 'up{job="etcd", namespace="b", instance="m2"}', values: 1x20}
       - {series: 'etcd_server_has_leader{job="etcd", namespace="b", instance="m2"}', values: 1x20}
       - {series: 'up{job="backup", namespace="b", instance="c"}', values: 1x20}
+      - {series: 'etcd_backup_healthy{job="backup", namespace="b", instance="c"}', values: 1x20}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m

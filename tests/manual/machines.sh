@@ -75,8 +75,10 @@ create() {
 }
 
 install_package() {
-    local debian=$repository/dist/debian
-    put "$1" 644 "$debian/etcd.service" /lib/systemd/system/etcd.service
+    local debian=$repository/dist/debian unit
+    for unit in "$repository"/contrib/systemd/*.{service,timer}; do
+        put "$1" 644 "$unit" "/lib/systemd/system/${unit##*/}"
+    done
     put "$1" 644 "$debian/etcd.default" /usr/share/quorate/etcd.default
     as_root "$1" DPKG_MAINTSCRIPT_PACKAGE=quorate sh -c "$(<"$debian/postinst.sh")" postinst configure
     # Only under systemd does postinst do this itself.

@@ -9,7 +9,7 @@
 {{ .Values.fullnameOverride | default (contains $name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $name)) }}
 {{- end }}
 
-{{/* Takes the root and a component: etcd for the members, or backup, bootstrap, check, restore, scale or users. */}}
+{{/* Takes the root and a component: etcd for the members, or backup, bootstrap, check, restore, scale, users or verify. */}}
 {{- define "quorate.selector" -}}
 {{- $root := first . -}}
 app.kubernetes.io/name: {{ include "quorate.name" $root | quote }}

@@ -67,3 +67,14 @@ securityContext: {{ toJson .Values.securityContext }}
 {{ include "quorate.tlsVolume" (list . "client" (.Values.tls.client.requireCertificate | ternary (list "cert" "key" "ca") (list "ca"))) }}
 {{- end }}
 {{- end }}
+
+{{/* The backup process's flags for the store, each with its value if that is a word of its own. */}}
+{{- define "quorate.storeArgs" -}}
+{{- $isForStore := false }}
+{{- range .Values.backup.extraArgs }}
+{{- if hasPrefix "-" . }}{{ $isForStore = regexMatch "^--(s3|store)-" . }}{{ end }}
+{{- if $isForStore }}
+- {{ quote . }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -5,9 +5,11 @@ kind: Deployment
 metadata:
   {{- include "quorate.metadata" (list . "backup" "-backup") | nindent 2 }}
 spec:
-  replicas: 1
-  # A store has one backup process.
+  replicas: {{ $backup.replicas | default 1 }}
+  {{- if le ($backup.replicas | default 1 | int) 1 }}
+  # Only one node can mount a volume.
   strategy: {type: Recreate}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "quorate.selector" (list . "backup") | nindent 6 }}
@@ -19,6 +21,15 @@ spec:
       {{- include "quorate.pod" . | nindent 6 }}
       {{- with $backup.serviceAccountName }}
       serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- if gt ($backup.replicas | default 1 | int) 1 }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "quorate.selector" (list . "backup") | nindent 14 }}
       {{- end }}
       containers:
         - name: backup

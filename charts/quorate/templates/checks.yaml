@@ -70,6 +70,9 @@
 {{- fail "auth.users must not name root. Its password is in auth.existingSecret." }}
 {{- end }}
 
+{{- if and (gt (.Values.backup.replicas | default 1 | int) 1) (not .Values.backup.store) }}
+{{- fail "Several backup.replicas need an S3 store in backup.store, because only one node can mount the volume." }}
+{{- end }}
 {{- if and .Values.backup.store (not .Values.backup.enabled) }}
 {{- fail "backup.store needs backup.enabled." }}
 {{- end }}

@@ -78,14 +78,7 @@ spec:
             - --skip-hash-check
             {{- end }}
             {{- if $isS3 }}
-            {{- /* The backup process's flags for the store, each with its value if that is a word of its own. */}}
-            {{- $isForStore := false }}
-            {{- range $backup.extraArgs }}
-            {{- if hasPrefix "-" . }}{{ $isForStore = regexMatch "^--(s3|store)-" . }}{{ end }}
-            {{- if $isForStore }}
-            - {{ quote . }}
-            {{- end }}
-            {{- end }}
+            {{- include "quorate.storeArgs" . | nindent 12 }}
             {{- end }}
             - --set-aside
             - --data-dir=/var/lib/etcd/data

@@ -6,28 +6,13 @@ const path = require('node:path');
 const { eventually } = require('../servers');
 
 module.exports = {
-  async 'members, the database with its forecast, and alarms'({ etcd, tab, link }) {
+  async 'members, and the database with its forecast'({ etcd, tab, link }) {
     await tab.use(link);
     await tab.screen('Cluster');
     const main = tab.page.getByRole('main');
     const isOurs = (await (await fetch(`${etcd.url}/metrics`)).text()).includes('server_go_version="rust');
     await tab.reads(tab.role('table', 'Members'), new RegExp(`m1.*Leader${etcd.url}3\\.7\\.\\d+${isOurs ? ' quorate' : ''}\\d`));
-    await tab.reads(main, /Healthy.* of 2\.1 GB.*Forecast(No growth|Grew by)/);
-    const alarm = { memberID: (await etcd.call('maintenance/status')).header.member_id, alarm: 'NOSPACE' };
-    await etcd.call('maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
-    try {
-      await tab.reads(main, 'Alarm NOSPACE on m1');
-      await tab.reads(tab.role('table', 'Members'), `LeaderNOSPACE${etcd.url}3.7`);
-      const header = tab.page.getByRole('banner');
-      await tab.reads(header, 'Alarm NOSPACE. A database or a disk is full');
-      assert.doesNotMatch(await header.textContent(), /Writable/);
-      await tab.press('Disarm');
-      await tab.confirm('Disarm');
-      await etcd.put('/disarmed', 'v');
-      await tab.reads(header, 'Writable');
-    } finally {
-      await etcd.call('maintenance/alarm', { ...alarm, action: 'DEACTIVATE' });
-    }
+    await tab.reads(main, /By the doctor, at.* of 2\.1 GB.*Forecast(No growth|Grew by)/);
   },
 
   async 'charts show rates and latencies, with their axes'({ etcd, tab, link }) {
@@ -82,6 +67,15 @@ module.exports = {
     await tab.reads(first('Busiest keys'), '/big/a');
   },
 
+  async 'a member that counts no requests is not shown as idle'({ etcd: shared, tab, cluster, ui, ctl }) {
+    if ((await fetch(`${shared.url}/debug/busy`)).status === 404) return;
+    const [etcd] = await cluster(1, { flags: () => ({ 'enable-hot-spots': false }) });
+    await tab.load((await ui([etcd])).link);
+    await tab.screen('Hot spots');
+    await tab.reads(tab.page.getByRole('main'), /--enable-hot-spots=false count no requests: m1\.Watchers by prefix/);
+    await assert.rejects(ctl(etcd, 'top', '--once', '--screen=keys'), ({ stdout }) => /counts no requests/.test(stdout) && !/0 requests/.test(stdout));
+  },
+
   async 'a lease counts down, names its keys, and goes'({ etcd, tab, link }) {
     await etcd.call('lease/grant', { ID: 0xabc, TTL: 3000 });
     await etcd.put('/leased/a', 'held', 0xabc);
@@ -121,6 +115,11 @@ module.exports = {
     await shows(50, 100);
     await tab.press('Previous');
     await shows(0, 50);
+    await etcd.put('/held', '', 7);
+    for (const [text, id] of [['000000000000005a', 0x5a], ['/held', 7]]) {
+      await tab.role('searchbox', 'Search the leases').fill(text);
+      await shows(id - 1, id);
+    }
   },
 
   async 'keys, members and hot spots come over TLS, for the user of a certificate or a token'({ tab, secureMember, certificates, ui }) {

@@ -2,6 +2,9 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const { eventually } = require('../servers');
+
+const TRIGGER = 'hold the responses';
 
 async function begin(tab, link, folder, action, target) {
   await tab.use(link);
@@ -17,7 +20,59 @@ async function finish(tab, action) {
   await tab.confirm('Close');
 }
 
+// Begins to rename 300 keys from /from/ to /to/, and holds it after its first transaction.
+async function beginHeldRename({ tab, cluster, proxy, ui }) {
+  const [etcd] = await cluster(1);
+  await etcd.putAll(Array.from({ length: 300 }, (_, index) => [`/from/${index}`, index === 0 ? TRIGGER : `v${index}`]));
+  const before = await etcd.below('/from/');
+  const gate = await proxy(etcd);
+  const { link } = await ui([gate], ['--write', '--command-timeout=10m', '--keepalive-time=10m']);
+  await begin(tab, link, '/from/', 'Rename', '/to/');
+  gate.holdAfter(TRIGGER);
+  await tab.press('Rename 300 keys');
+  await eventually(async () => assert.ok(await etcd.get('/to/0')));
+  return { etcd, gate, before };
+}
+
 module.exports = {
+  async 'a rename outlasts Back and a reload, and names what a live writer has left behind'(context) {
+    const { tab } = context;
+    const { etcd, gate } = await beginHeldRename(context);
+    await tab.staysOnLeaving('The operation is still running');
+    await etcd.putAll([['/from/0', 'again'], ['/from/00', 'new']]);
+    gate.release();
+    await tab.reads(tab.dialog.getByRole('alert'), /still in "\/from\/".*Finished 300 of 300/);
+    await tab.lists(tab.role('table', 'Changed keys').getByRole('cell'), ['/from/0', '/from/00']);
+    assert.deepEqual([await etcd.below('/from/'), await etcd.count('/to/')], [{ '0': 'again', '00': 'new' }, 300]);
+  },
+
+  async 'a rename whose member fails loses no key, and a new preview finishes it'(context) {
+    const { tab } = context;
+    const { etcd, gate, before } = await beginHeldRename(context);
+    await etcd.kill();
+    gate.cut(TRIGGER);
+    gate.release();
+    await tab.reads(tab.dialog.getByRole('alert'), 'The transaction for the first 63 keys may have taken effect');
+    gate.cut('no request has this');
+    etcd.spawn([etcd]);
+    await etcd.healthy();
+    await tab.press('Preview again');
+    await finish(tab, 'Rename 237 keys');
+    assert.deepEqual([await etcd.below('/from/'), await etcd.below('/to/')], [{}, before]);
+  },
+
+  async 'Enter repeats a preview, and does not apply it'({ etcd, tab, link }) {
+    await etcd.put('/entered/from/a', '1');
+    await begin(tab, link, '/entered/from/', 'Rename');
+    await tab.dialog.getByLabel('To folder').fill('/entered/to/');
+    for (let count = 0; count < 2; count += 1) {
+      await Promise.all([tab.page.waitForResponse('**/api/preview'), tab.type('Enter')]);
+      await tab.role('button', 'Rename 1 key').waitFor();
+    }
+    await tab.confirm('Cancel');
+    assert.deepEqual(await etcd.below('/entered/'), { 'from/a': '1' });
+  },
+
   async 'a copy shows its preview and its progress'({ etcd, tab, link }) {
     await etcd.putAll(Array.from({ length: 300 }, (_, index) => [`/copy/from/${index}`, `v${index}`]));
     await begin(tab, link, '/copy/from/', 'Copy', '/copy/to');

@@ -30,10 +30,45 @@ module.exports = {
     await etcd.put('/deleted/a', 'precious');
     await etcd.delete('/deleted/a');
     await openHistory(tab, link, '/deleted/a');
-    await tab.reads(tab.detail, /Deleted at revision.*precious/);
+    await tab.reads(tab.detail, /Deleted.*precious/);
     await tab.press('Restore this version');
     await tab.confirm('Restore');
     assert.deepEqual(await etcd.below('/deleted/'), { a: 'precious' });
+  },
+
+  async 'a key that was last written before a compaction is downloaded and restored'({ etcd, tab, link }) {
+    await etcd.put('/survivor/设置', 'precious');
+    await etcd.compact();
+    await tab.use(link);
+    await tab.show('/survivor/设置');
+    const [download] = await Promise.all([tab.page.waitForEvent('download'), tab.download('Download').then((file) => assert.equal(String(file), 'precious'))]);
+    assert.equal(download.suggestedFilename(), 'survivor-设置');
+    await etcd.delete('/survivor/设置');
+    await tab.role('tab', 'History').click();
+    await tab.reads(tab.detail, /Deleted.*Older versions have been compacted.*precious/);
+    await tab.press('Restore this version');
+    await tab.confirm('Restore');
+    assert.equal(String(await etcd.get('/survivor/设置')), 'precious');
+  },
+
+  async 'a key that lived briefly is found, and a restore keeps its versions and its lease'({ etcd, tab, link }) {
+    await etcd.call('lease/grant', { ID: 0xbee, TTL: 3000 });
+    for (const value of ['first', 'last']) await etcd.put('/brief/a', value, 0xbee);
+    await etcd.delete('/brief/a');
+    for (let count = 0; count < 30; count += 1) await etcd.put('/brief/other', '');
+    await openHistory(tab, link, '/brief/a');
+    await tab.lists(tab.detail.getByRole('insertion'), ['last']);
+    await tab.role('button', 'Restore this version').first().click();
+    await tab.reads(tab.dialog, 'attached to its lease 0000000000000bee again');
+    await tab.confirm('Restore');
+    const versions = tab.role('table', 'Versions').locator('td:nth-child(3)');
+    await tab.lists(versions, ['1', '', '2', '1']);
+    await etcd.call('lease/revoke', { ID: 0xbee });
+    await tab.lists(versions, ['', '1', '', '2', '1']);
+    await tab.role('button', 'Restore this version').first().click();
+    await tab.reads(tab.dialog, 'never expires');
+    await tab.confirm('Restore without a lease');
+    assert.equal(String(await etcd.get('/brief/a')), 'last');
   },
 
   async 'older versions come in pages until the compaction'({ etcd, tab, link }) {
@@ -42,9 +77,10 @@ module.exports = {
     await etcd.call('kv/compaction', { revision: revisions[2], physical: true });
     await openHistory(tab, link, '/long/a');
     const versions = tab.role('table', 'Versions').locator('td:nth-child(3)');
-    // A page is shorter if the cluster answers slowly.
-    const [more, end] = [tab.role('button', 'Show older versions'), tab.detail.getByText('Older versions have been compacted')];
-    for (await more.waitFor(); await end.count() === 0; await more.or(end).waitFor()) {
+    const end = tab.detail.getByText('Older versions have been compacted');
+    // A page is shorter if the cluster answers slowly, and the page may then have loaded all unasked.
+    const more = tab.role('button', 'Show older versions');
+    for (await more.or(end).waitFor(); await end.count() === 0; await more.or(end).waitFor()) {
       const count = await versions.count();
       await more.click();
       await versions.nth(count).or(end).first().waitFor();

@@ -143,7 +143,12 @@ module.exports = {
     await tab.confirm('Create');
     await tab.detail.getByRole('definition').getByRole('button').click();
     await tab.reads(tab.dialog, /Granted TTL1 h.*\/mortal\/a/);
-    await tab.confirm('Revoke and delete 1 key');
+    const [{ ID }] = (await etcd.call('lease/leases')).leases;
+    await etcd.put('/mortal/b', '', ID);
+    await tab.press('Revoke and delete 1 key');
+    await tab.reads(tab.dialog, /Nothing was revoked.*\/mortal\/a\/mortal\/b/);
+    assert.equal(await etcd.count('/mortal/'), 2);
+    await tab.confirm('Revoke and delete 2 keys');
     assert.equal(await etcd.count('/mortal/'), 0);
   },
 
@@ -226,12 +231,62 @@ module.exports = {
     const revision = await etcd.put('/race/a', 'theirs');
     // The live update must not move the revision that the editor checks.
     await tab.reads(tab.page.locator('.detail'), 'theirs');
-    await tab.press('Save');
-    await tab.reads(tab.dialog, `Another client wrote this key at revision ${revision}`);
+    // Enter repeats the attempt, and confirms nothing.
+    await tab.role('button', 'Save').focus();
+    for (let count = 0; count < 2; count += 1) {
+      await Promise.all([tab.page.waitForResponse('**/api/put'), tab.type('Enter')]);
+      await tab.dialog.locator('[type=submit][aria-disabled=false]').waitFor();
+    }
+    await tab.reads(tab.dialog, `The key was written at revision ${revision}`);
     await tab.lists(tab.dialog.locator('del, ins'), ['theirs', 'mine']);
     assert.deepEqual(await etcd.below('/race/'), { a: 'theirs' });
+    // A confirmation applies to the write that it has shown, and not to the next one.
+    await etcd.put('/race/a', 'theirs again');
+    await tab.role('button', 'Save anyway').press('Enter');
+    await tab.lists(tab.dialog.locator('del, ins'), ['theirs again', 'mine']);
+    assert.equal(await tab.dialog.locator('button:focus').count(), 0);
     await tab.confirm('Save anyway');
     assert.deepEqual(await etcd.below('/race/'), { a: 'mine' });
+  },
+
+  async 'a draft survives Back and a reload, and an expired lease is not dropped unasked'({ etcd, tab, link }) {
+    await etcd.call('lease/grant', { ID: 0xdad, TTL: 3000 });
+    await etcd.put('/draft/a', 'first', 0xdad);
+    await tab.use(link);
+    await tab.show('/draft/a');
+    await tab.press('Edit');
+    await tab.role('textbox', 'Value').fill('draft');
+    await tab.staysOnLeaving('Your changes are not saved');
+    await etcd.call('lease/revoke', { ID: 0xdad });
+    await tab.press('Save');
+    await tab.reads(tab.dialog, 'lease 0000000000000dad has ended');
+    await tab.confirm('Save without a lease');
+    assert.deepEqual(await etcd.below('/draft/'), { a: 'draft' });
+  },
+
+  async 'a save that got no answer is not blamed on another client'({ etcd, tab, link }) {
+    await etcd.put('/unanswered/a', 'first');
+    await tab.use(link);
+    await tab.show('/unanswered/a');
+    await tab.press('Edit');
+    await tab.role('textbox', 'Value').fill('mine');
+    await tab.page.route('**/api/put', (route) => route.fetch().then(() => route.abort()), { times: 1 });
+    await tab.press('Save');
+    await tab.reads(tab.dialog.getByRole('alert'), 'does not respond');
+    await tab.press('Save');
+    await tab.reads(tab.dialog, /your earlier attempt.*The values are identical/);
+    await tab.confirm('Cancel');
+  },
+
+  async 'a search drops a deleted key, and recent changes outlive a reload'({ etcd, tab, link }) {
+    await etcd.putAll([['/dropped/loquat1', ''], ['/dropped/loquat2', '']]);
+    await tab.load(link);
+    await tab.search.fill('loquat');
+    await tab.lists(tab.page.getByRole('treeitem'), ['/dropped/loquat1', '/dropped/loquat2']);
+    await etcd.delete('/dropped/loquat1');
+    await tab.lists(tab.page.getByRole('treeitem'), ['/dropped/loquat2']);
+    await tab.page.reload();
+    await tab.reads(tab.role('table', 'Recent changes'), /loquat1Deleted.*loquat2Created/);
   },
 
   async 'the tree follows other clients and keeps the focus'({ etcd, tab, link }) {

@@ -25,7 +25,7 @@ module.exports = {
     await tab.reads(tab.dialog, 'This value is hidden');
     await etcd.put('/hidden/a', secret('opensesame3'));
     await tab.press('Restore');
-    await tab.reads(tab.dialog, /Another client wrote this key.*This value is hidden/);
+    await tab.reads(tab.dialog, /The key was written at revision.*This value is hidden/);
     await tab.confirm('Restore anyway');
     assert.deepEqual(await etcd.below('/hidden/'), { a: secret('opensesame1') });
     tab.page.off('response', record);
@@ -43,5 +43,36 @@ module.exports = {
     await tab.show('/hidden/');
     await tab.show('/hidden/a');
     await tab.reads(tab.detail, 'This value is hidden');
+  },
+
+  async 'Hide and the switch for all values need no server'({ etcd, tab, ui }) {
+    for (const word of ['opensesame1', 'opensesame2']) await etcd.putAll([['/offline/secret', secret(word)], ['/offline/plain', word]]);
+    const hideAll = tab.role('switch', 'Hide values');
+    for (const [key, view, hide] of [['secret', 'Value', () => tab.press('Hide')], ['secret', 'History', () => tab.press('Hide')], ['plain', 'History', () => hideAll.check()]]) {
+      const tool = await ui([etcd]);
+      await tab.load(tool.link);
+      await tab.show(`/offline/${key}`);
+      await tab.role('tab', view).click();
+      if (key === 'secret') await tab.press('Reveal');
+      await tab.reads(tab.detail, 'opensesame2');
+      await tool.kill();
+      await hide();
+      assert.doesNotMatch(await tab.page.content(), /opensesame/);
+    }
+  },
+
+  async 'the switch hides every value, also after a reload, until one is revealed'({ etcd, tab, ui }) {
+    await etcd.put('/switched/a', 'harmless');
+    await tab.load((await ui([etcd])).link);
+    await tab.role('switch', 'Hide values').check();
+    await tab.show('/switched/a');
+    await tab.page.reload();
+    await tab.reads(tab.detail, 'This value is hidden. The switch');
+    await tab.press('Reveal');
+    await tab.reads(tab.detail, 'harmless');
+    await tab.press('Hide');
+    assert.doesNotMatch(await tab.page.content(), /harmless/);
+    await tab.role('switch', 'Hide values').uncheck();
+    await tab.reads(tab.detail, 'harmless');
   },
 };

@@ -47,6 +47,7 @@ module.exports = {
     await tab.reads(rows, `${MARKUP}50 kB140`);
     await tab.role('radio', 'Writes').check();
     await tab.reads(rows, /\nb\/50 kB5050\n<img/);
+    await tab.reads(tab.page.getByRole('main'), /Measured on \d+ \w+ \d{4}, [\d:]+, at revision.*They include deleted keys/);
     await tab.role('link', 'app/').click();
     await tab.press('Show sizes');
     await tab.lists(rows, ['a/150 kB150150', 'b/50 kB5050']);
@@ -58,7 +59,9 @@ module.exports = {
     await tab.confirm('Compact');
     await assert.rejects(etcd.call('kv/range', { key: 'YQ==', revision: 2 }), /compacted/);
     await tab.press('Defragment');
+    await tab.reads(tab.dialog.getByRole('option'), /^m1 \(leader\): [\d.]+ MB, of which .* free$/);
     await tab.confirm('Defragment');
+    await tab.reads(tab.page.getByRole('status'), 'm1 is defragmented');
     assert.ok(await size() < 1_000_000);
     assert.equal(await etcd.count('/'), 201);
   },

@@ -107,6 +107,20 @@ module.exports = {
     }
   },
 
+  async 'a role is not deleted from more users than its dialog has shown'({ etcd, tab, ui }) {
+    await etcd.call('auth/role/add', { name: 'late' });
+    await etcd.call('auth/user/add', { name: 'latecomer', password: 'secret' });
+    await tab.load((await ui([etcd], MANAGING)).link);
+    await tab.screen('Users and roles');
+    await open(tab, 'role late', 'Delete the role');
+    await tab.reads(tab.dialog, 'It is revoked from 0 users.');
+    await etcd.call('auth/user/grant', { user: 'latecomer', role: 'late' });
+    await tab.press('Delete');
+    await tab.reads(tab.dialog.getByRole('alert'), 'has changed since the dialog was opened');
+    await tab.confirm('Cancel');
+    assert.deepEqual((await etcd.call('auth/user/get', { name: 'latecomer' })).roles, ['late']);
+  },
+
   async 'changes need their own flag, and spare root and the own user'({ tab, cluster, ui, ctl }) {
     const [etcd] = await cluster(1);
     await etcd.grant('root', 'root');

@@ -51,9 +51,12 @@ endpoints! {
         ReadyNonLearner = "/readyz/non_learner",
         Version = "/version",
         Vars = "/debug/vars",
+        Profile = "/debug/pprof/profile",
+        ProfileIndex = "/debug/pprof/",
         Busy = "/debug/busy",
         Settings = "/debug/settings",
         SelfHeal = "/debug/self-heal",
+        Backup = "/debug/backup",
         Standby = "/standby",
     }
 }

@@ -60,6 +60,9 @@ pub enum Error {
     /// to do.
     #[error("{0}")]
     OtherCluster(String),
+    /// Another backup process owns the store, so this one must wait as a spare.
+    #[error("{0}")]
+    NotOwner(String),
     /// The members' data, or objects in the backup, are inconsistent with each other.
     #[error("{0}")]
     Inconsistent(String),

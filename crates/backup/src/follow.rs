@@ -7,9 +7,15 @@
 //! segments, [`base_scheduler`] takes snapshots, and [`hash_check`] compares the members' hashes. A
 //! large base snapshot therefore does not block revisions. Pruning and merging ([`maintenance`]),
 //! the HTTP endpoints ([`http_server`]) and the [`transfer`] of a base outlive sessions.
+//!
+//! Several processes may share a store, and the [`election`] makes one its owner. The session of
+//! any other begins as a [`spare`]. A *term* lasts until a process learns that another owns the
+//! store. It then forgets all that it knew of the store, and drops its unfinished work. Only the
+//! HTTP endpoints and the [`report`] to the members outlive terms.
 
 mod base_scheduler;
 mod clock;
+mod election;
 mod hash_check;
 mod heartbeat;
 mod http_server;
@@ -18,9 +24,11 @@ mod maintenance;
 mod member_hashes;
 mod members;
 mod recorder;
+mod report;
 mod revision_stream;
 mod snapshot;
 mod snapshot_check;
+mod spare;
 mod start;
 mod status;
 mod transfer;
@@ -42,6 +50,7 @@ use crate::catalog::timeline_ids;
 use crate::{Discontinuity, Error, Result, Retention, Store, local_db, store};
 use base_scheduler::{BaseScheduler, PendingSnapshot};
 use clock::Clock;
+use election::Election;
 use hash_check::HashChecker;
 pub use members::Endpoint;
 use recorder::Recorder;
@@ -93,14 +102,15 @@ struct Context<'a> {
     options: &'a FollowOptions,
     writer: &'a Writer<'a>,
     status: &'a Status,
+    election: &'a Election,
 }
 
 /// Follows a cluster until `stop` completes, and then writes the revisions that are still in
-/// memory.
+/// memory. While another process does that with the same store, it waits as a spare.
 ///
 /// # Errors
-/// If the store is unusable at startup or shutdown, the cluster denies access or does not match the
-/// store at startup, or another backup process takes over. Other failures are logged and retried.
+/// If the store is unusable at startup or shutdown, or the cluster denies access or does not match
+/// the store at startup. Other failures are logged and retried.
 pub async fn follow(
     store: &Store,
     options: &FollowOptions,
@@ -110,13 +120,11 @@ pub async fn follow(
     local_db::scratch_file(&options.work_dir)?;
     let status = Arc::new(Status::new(options));
     let _http_server = http_server::serve(&options.metrics_addresses, &status).await?;
-    let writer = Writer::new(store, &status, options.retention);
-    let context = Context { options, writer: &writer, status: &status };
     let stop = stop.shared();
     let stop_timeout = stop.clone().then(|()| sleep(STOP_TIMEOUT));
     tokio::select! {
-        result = Box::pin(run_sessions(context, stop)) => result,
-        never = Box::pin(maintenance::run(context)) => match never {},
+        result = Box::pin(run_terms(store, options, &status, stop)) => result,
+        never = Box::pin(report::run(store, options, &status)) => match never {},
         () = stop_timeout => Err(Error::Rejected(
             "the store did not accept the last revisions. The next start reads them again".to_owned(),
         )),
@@ -138,6 +146,35 @@ fn log_startup(store: &Store) {
     }
 }
 
+async fn run_terms(
+    store: &Store,
+    options: &FollowOptions,
+    status: &Status,
+    stop: impl Future<Output = ()> + Clone,
+) -> Result {
+    let election = &Election::new(options.flush_interval);
+    loop {
+        let writer = &Writer::new(store, status, &election.identity, options.retention);
+        let context = Context { options, writer, status, election };
+        let result = tokio::select! {
+            result = Box::pin(run_sessions(context, stop.clone())) => result,
+            never = Box::pin(maintenance::run(context)) => match never {},
+        };
+        let Err(Error::NotOwner(reason)) = result else { return result };
+        warn!(reason, "leaving the store to another follower");
+        status.record_deferral(reason);
+        election.join();
+        if writer.has_claimed_store() {
+            election.record_loss(Instant::now());
+        }
+        // The new owner needs time to write its first head, or the store would look abandoned.
+        tokio::select! {
+            () = sleep(options.flush_interval) => {}
+            () = stop.clone() => return Ok(()),
+        }
+    }
+}
+
 async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> Result {
     let mut stop = pin!(stop);
     let mut backoff = Backoff::up_to(Duration::from_secs(2));
@@ -147,6 +184,11 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
     loop {
         let start_session = async {
             backoff.wait().await;
+            if context.writer.has_claimed_store() {
+                context.writer.check_owner().await?;
+            } else {
+                context.writer.store.forget_listings();
+            }
             let newest = match context.writer.timeline() {
                 None => timeline_ids(context.writer.store).await?.pop(),
                 current => current,
@@ -161,6 +203,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             Ok(start) => {
                 history.discontinuity = None;
                 mismatch_throttle.reset();
+                context.election.join();
                 match Box::pin(run_session(
                     context,
                     start,
@@ -176,6 +219,9 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             }
             Err(error) => error,
         };
+        if matches!(error, Error::NotOwner(_)) {
+            return Err(error);
+        }
         context.status.record_interruption(&error);
         match error {
             Error::Discontinuity(cause) => {
@@ -186,7 +232,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             }
             error if is_fatal(&error) => return Err(error),
             Error::Store { .. } | Error::OtherCluster(_) | Error::File(_)
-                if !context.writer.has_claimed_store() =>
+                if !context.election.has_joined() =>
             {
                 return Err(error);
             }
@@ -203,11 +249,24 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
 /// Returns the error that ended the session, or `None` if `stop` completed.
 async fn run_session<'a>(
     context: Context<'a>,
-    SessionStart { member, mut revision_stream, timeline, head, is_same_raft_log }: SessionStart,
+    mut start: SessionStart,
     history: &SessionHistory,
     pending_snapshot: &mut Option<PendingSnapshot<'a>>,
-    stop: Pin<&mut impl Future<Output = ()>>,
+    mut stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Error>> {
+    let clock = Clock::new(start.head.restore_point, start.member.probe);
+    if !context.writer.has_claimed_store() {
+        let client = start.member.client.clone();
+        let takeover = tokio::select! {
+            Err(error) = Box::pin(clock.run(context, &client)) => Err(error),
+            result = Box::pin(spare::wait_and_take_over(context, &mut start, &clock, history)) => result,
+            () = &mut stop => return Ok(None),
+        };
+        if let Err(error) = takeover {
+            return Ok(Some(start::leave_to_owner(error)));
+        }
+    }
+    let SessionStart { member, mut revision_stream, timeline, head, is_same_raft_log } = start;
     let id = timeline.id;
     let endpoint = &member.endpoint.name;
     info!(
@@ -223,8 +282,7 @@ async fn run_session<'a>(
         pending_snapshot.limit_to(head.restore_point.revision);
     }
     context.writer.set_timeline(id, head.maintenance);
-    context.status.record_start(id, head.restore_point, timeline.base_snapshots.last());
-    let clock = Clock::new(head.restore_point, member.probe);
+    context.status.record_start(id, head.restore_point, timeline.base_snapshots.last(), true);
     let base_restore_points = watch::Sender::new(head.base_snapshots.clone());
     let hashes = watch::Sender::new(head.hashes.clone());
     let mut recorder = Recorder::new(

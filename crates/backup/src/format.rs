@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::etcdserverpb::AuthStatusResponse;
 use api::mvccpb::KeyValue;
 use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
@@ -86,6 +87,11 @@ impl BaseSnapshot {
         self.bytes > 0 && !self.has_hash_mismatch
     }
 
+    /// Whether the snapshot has the users and roles that the cluster has with this status.
+    pub(crate) fn has_auth_state(&self, auth: &AuthStatusResponse) -> bool {
+        auth.auth_revision == self.auth_revision && auth.enabled == self.auth_enabled
+    }
+
     pub(crate) fn parts(&self) -> u64 {
         self.bytes.div_ceil(PART_BYTES)
     }
@@ -129,6 +135,16 @@ pub struct Change {
     /// The key-value pair as etcd stores it. A tombstone has only the key.
     #[prost(message, required, tag = "2")]
     pub kv: KeyValue,
+}
+
+/// The backup process that may write to the store.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Owner {
+    #[prost(string, tag = "1")]
+    pub(crate) identity: String,
+    /// When the store got its first owner; 0 in old stores. Each owner passes it on.
+    #[prost(int64, tag = "2")]
+    pub(crate) first_claimed_at: Nanos,
 }
 
 /// The end of a timeline. It shows whether the newest segment or a base is missing.

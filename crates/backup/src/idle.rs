@@ -11,7 +11,7 @@ use platform::{process_scope, process_state};
 use prost::Message;
 use tracing::warn;
 
-use crate::time::before;
+use crate::time::{before, between};
 use crate::{Nanos, RestorePoint, Timeline, format_time, now};
 
 /// How late the write of a running backup process may be.
@@ -47,6 +47,15 @@ impl WriterInfo {
         Self { heartbeat_deadline: 0, flush_interval, pid_scope, pid, start_ticks }
     }
 
+    pub(crate) fn flush_interval(&self) -> Duration {
+        between(0, self.flush_interval)
+    }
+
+    /// The part that is the same in all heads of a process.
+    pub(crate) fn without_deadline(&self) -> Self {
+        Self { heartbeat_deadline: 0, ..self.clone() }
+    }
+
     /// Whether the process runs; `None` if that cannot be seen from here.
     fn is_running(&self) -> Option<bool> {
         if process_scope()? != self.pid_scope {
@@ -64,7 +73,7 @@ impl WriterInfo {
 
 impl Timeline {
     /// The backup process of the head, unless it is known to have exited.
-    fn writer_info(&self) -> Option<&WriterInfo> {
+    pub(crate) fn writer_info(&self) -> Option<&WriterInfo> {
         self.head.as_ref()?.writer_info.as_ref().filter(|writer| writer.is_running() != Some(false))
     }
 

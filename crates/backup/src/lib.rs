@@ -44,6 +44,7 @@ mod storage_version;
 mod store;
 mod time;
 mod timeline;
+mod verification;
 mod verify;
 
 pub use catalog::Catalog;
@@ -67,4 +68,5 @@ pub use storage_version::is_newer;
 pub use store::{Store, StoreOptions};
 pub use time::{Nanos, describe_future, format_time, now, parse_age};
 pub use timeline::Timeline;
+pub use verification::VerificationKind;
 pub use verify::{RestoreReport, VerifyReport, verify, verify_restore};

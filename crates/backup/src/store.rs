@@ -113,6 +113,10 @@ impl Store {
         &self.name
     }
 
+    pub(crate) fn is_directory(&self) -> bool {
+        matches!(self.clients.lister, Lister::Directory(_))
+    }
+
     /// Whether the store is a local directory that was absent or empty when it was opened.
     pub(crate) fn is_new_directory(&self) -> bool {
         self.is_new_directory
@@ -156,6 +160,17 @@ impl Store {
     /// Reads a message in either format.
     pub(crate) async fn get<M: Message + Default>(&self, name: &str) -> Result<M> {
         self.unpack(name, self.read(name).await?).await
+    }
+
+    /// Like [`Self::get`], for an object that may be missing or corrupted.
+    pub(crate) async fn get_unless_lost<M: Message + Default>(
+        &self,
+        name: &str,
+    ) -> Result<Option<M>> {
+        match self.get(name).await {
+            Err(error) if error.is_loss() => Ok(None),
+            result => result.map(Some),
+        }
     }
 
     /// Compresses and encrypts a message, for a field of an object that is readable without a key.
@@ -293,7 +308,7 @@ impl Store {
     async fn listed_size(&self, name: &str) -> Result<Option<u64>> {
         // A read ahead may be suspended while its caller lists, so it must not lock the index of a
         // directory.
-        if matches!(self.clients.lister, Lister::Directory(_)) {
+        if self.is_directory() {
             let path = name.into();
             let file =
                 self.request("read", name, if_found(self.clients.objects.head(&path))).await?;
@@ -329,6 +344,13 @@ impl Store {
 
     pub(crate) async fn directories(&self) -> Result<BTreeSet<String>> {
         Ok(Box::pin(self.list_root("the timelines")).await?.directories)
+    }
+
+    /// Makes the next listings include what other processes have added.
+    pub(crate) fn forget_listings(&self) {
+        if let Lister::Directory(directory) = &self.clients.lister {
+            directory.invalidate_indexes();
+        }
     }
 
     fn record_change(&self, name: &str, exists: bool) {

@@ -177,8 +177,9 @@ impl Error {
     /// response says what became of it. If this is false, a write can be retried without the risk
     /// that it takes effect twice.
     ///
-    /// There are two exceptions, in which an applied write gets the same error as a rejected one:
-    /// the write has exceeded the backend quota, or its response exceeds the size limit.
+    /// This is also true if the database is out of space, because etcd applies the write that
+    /// exceeds its quota, and then fails it. It is false if a message exceeds the size limit,
+    /// although that message may be the response to an applied write.
     ///
     /// For a call that only reads, the result has no meaning.
     ///
@@ -203,6 +204,7 @@ impl Error {
                     | E::ContextDeadlineExceeded
                     | E::DeadlineExceeded
                     | E::LeaderChanged
+                    | E::NoSpace
                     | E::Stopped
                     | E::Timeout
                     | E::TimeoutDueToConnectionLost

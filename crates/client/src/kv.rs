@@ -85,8 +85,9 @@ impl Client {
         Watch::new(self.clone(), key)
     }
 
-    /// Asks the server to send a progress notification to all watchers on this handle's stream. The
-    /// server does so once all of them have caught up.
+    /// Asks the server to send a progress notification to all watchers on this handle's stream. A
+    /// server may ignore the request while one of them is catching up, so repeat it until the
+    /// notification arrives.
     pub fn request_progress(&self) {
         // Sending fails only if the runtime is shutting down.
         let _ = self.watch_stream().send(Command::Progress);
@@ -214,6 +215,8 @@ impl Get<Client> {
     /// If the server rejects the request, or the request fails.
     pub async fn stream(self) -> Result<RangeStream> {
         let mut request: RangeRequest = self.request;
+        // With a negative revision, etcd reads each chunk at the revision that is current by then.
+        request.revision = request.revision.max(0);
         let client: Client = self.client;
         let prefix = client.prefix();
         namespace::add(&prefix, &mut request.key, &mut request.range_end)?;

@@ -135,7 +135,7 @@ impl Client {
         self.keep_alive(id, None)
     }
 
-    /// As [`Client::lease_keep_alive`]. For a lease that was granted just now, `ttl` is its TTL.
+    /// As [`Client::lease_keep_alive`]. `ttl` is the time that the lease has left, if known.
     pub(crate) fn keep_alive(&self, id: i64, ttl: Option<Duration>) -> LeaseKeepAlive {
         let (sender, responses) = mpsc::channel(RESPONSES_MAX);
         let (end_sender, end) = mpsc::unbounded_channel();

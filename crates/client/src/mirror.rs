@@ -53,10 +53,11 @@ impl Syncer {
         }
     }
 
-    /// Reads the keys as of this revision. By default it is the current one.
+    /// Reads the keys as of this revision. By default, or if it is not positive, it is the current
+    /// one.
     #[must_use]
     pub fn revision(mut self, revision: i64) -> Self {
-        self.revision = revision;
+        self.revision = revision.max(0);
         self
     }
 

@@ -128,6 +128,17 @@ impl From<Options> for Tls {
     }
 }
 
+#[cfg(feature = "tls")]
+impl crate::Client {
+    /// When the client's own certificates and those of its CA bundle expire.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn certificate_expiries(&self) -> Vec<tls::Expiry> {
+        let connector = self.caller().security().connector(Scheme::Any).ok().flatten();
+        connector.map(|connector| connector.expiries()).unwrap_or_default()
+    }
+}
+
 /// The TLS connectors of a client. Clones share the files that were read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Security {

@@ -33,7 +33,16 @@ pub enum Check {
     Lag,
     /// No member is near its file descriptor limit.
     Descriptors,
-    /// The certificates at the client ports, and all that a member reports, stay valid.
+    /// The cluster has a backup that is current and verified.
+    Backup,
+    /// The members have self-healing, auto-free, the access log and fsyncs.
+    Protection,
+    /// The members have the same settings.
+    Settings,
+    /// Each member would start again.
+    Restart,
+    /// The certificates at the client ports, all that a member reports, and the doctor's own stay
+    /// valid.
     Certificates,
     /// The certificates at the peer ports stay valid.
     PeerCertificates,
@@ -41,7 +50,7 @@ pub enum Check {
 
 impl Check {
     /// All checks, in the order of a report.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 21] = [
         Self::Reachability,
         Self::Quorum,
         Self::Members,
@@ -57,6 +66,10 @@ impl Check {
         Self::Elections,
         Self::Lag,
         Self::Descriptors,
+        Self::Backup,
+        Self::Protection,
+        Self::Settings,
+        Self::Restart,
         Self::Certificates,
         Self::PeerCertificates,
     ];
@@ -80,6 +93,10 @@ impl Check {
             Self::Elections => "elections",
             Self::Lag => "lag",
             Self::Descriptors => "descriptors",
+            Self::Backup => "backup",
+            Self::Protection => "protection",
+            Self::Settings => "settings",
+            Self::Restart => "restart",
             Self::Certificates => "certificates",
             Self::PeerCertificates => "peer-certificates",
         }

@@ -2,12 +2,15 @@
 //! [`CheckResults`].
 
 mod availability;
+mod backup;
 mod certificates;
 mod data;
 mod latency;
 mod members;
+mod protection;
 mod quotas;
 mod results;
+mod settings;
 mod space;
 mod standby;
 #[cfg(test)]
@@ -59,6 +62,10 @@ fn check_fn(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
         Check::Elections => latency::elections,
         Check::Lag => latency::lag,
         Check::Descriptors => availability::descriptors,
+        Check::Backup => backup::backup,
+        Check::Protection => protection::protection,
+        Check::Settings => settings::differences,
+        Check::Restart => settings::restart,
         Check::Certificates => certificates::check_client_certificates,
         Check::PeerCertificates => certificates::check_peer_certificates,
     }

@@ -1,9 +1,11 @@
 //! Collects the cluster's state from the members. Only [`crate::query_auth_condition`] can append
 //! to the Raft log: alarms are read from the status, because the `Alarm` RPC needs a quorum.
 
+mod backups;
 pub(crate) mod certificates;
 pub(crate) mod command_line;
 mod hashes;
+mod reviews;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -15,10 +17,10 @@ use cluster::releases::Condition;
 use futures_util::future::join_all;
 use metrics::Readings;
 
-use crate::Options;
 use crate::state::{
     ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, is_superseded,
 };
+use crate::{Check, Options};
 
 /// The maximum number of members, and of URLs per member, that are contacted. This bounds the
 /// connections that a member list can cause.
@@ -49,17 +51,23 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let member_list = members.as_deref().unwrap_or_default();
     let hashes = hashes::gather(client, member_list, options).await;
     let tls_listeners = certificates::gather(&configured_urls, member_list, options).await;
-    let v2_keys = join_all(member_list.iter().map(|member| v2_keys(client, member))).await;
+    let versioned = if options.skip.contains(&Check::Versions) { &[] } else { member_list };
+    let v2_keys = join_all(versioned.iter().map(|member| v2_keys(client, member))).await;
     let v2_keys = v2_keys.into_iter().flatten().collect();
-    let auth_condition = auth_condition(client, member_list).await;
+    let auth_condition = auth_condition(client, versioned).await;
     let forced = member_list.iter().map(|member| command_line::id_if_forced(client, member));
     let forced_by_flag = join_all(forced).await.into_iter().flatten().collect();
+    let backup_reports = backups::gather(client, member_list, options).await;
+    let reviews = reviews::gather(client, member_list, options).await;
     ClusterState {
         endpoints,
         cluster_id,
         members,
         hashes,
+        backup_reports,
         tls_listeners,
+        own_certificates: certificates::own(client),
+        reviews,
         v2_keys,
         forced_by_flag,
         auth_condition,

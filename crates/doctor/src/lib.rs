@@ -5,6 +5,7 @@
 //! drawing conclusions. `checks` runs the checks on that state and returns a [`Report`], without a
 //! network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
 
+mod bundle;
 mod check;
 mod checks;
 mod gather;
@@ -13,18 +14,20 @@ mod releases;
 mod report;
 mod state;
 mod text;
+mod thresholds;
 mod v2;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use bundle::{Bundle, collect_bundle};
 pub use check::Check;
 pub use checks::command_at;
 pub use gather::certificates::common_name_at;
 pub use gather::command_line::command_line;
 pub use no_space::{alarm_cause, no_space_causes};
 pub use releases::{Releases, observed_conditions, query_auth_condition};
-pub use report::{Finding, NotChecked, Report, Severity};
+pub use report::{Finding, NotChecked, Report, Severity, Verdict};
 pub use state::parse_alarm;
 pub use text::{comment, member_line};
 pub use v2::v2_keys;

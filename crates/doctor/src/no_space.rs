@@ -12,11 +12,10 @@ use metrics::quotas::Quotas;
 use crate::gather;
 use crate::state::{Identity, parse_alarm};
 use crate::text::{prefix_usage, size};
+use crate::thresholds::QUOTA_CRITICAL_PERCENT;
 
 /// The maximum number of members, and of prefixes per member, that are reported.
 const REPORTED_MAX: usize = 7;
-/// From this percentage of its quota on, a database may have no space for a write.
-const FULL_PERCENT: i64 = 95;
 
 /// Whether a member's database and its disk are full.
 pub(crate) struct SpaceStatus {
@@ -34,7 +33,8 @@ impl SpaceStatus {
             0 => number("etcd_server_quota_backend_bytes").unwrap_or(0),
             quota => quota,
         };
-        let is_at_quota = quota > 0 && status.db_size.saturating_mul(100) / quota >= FULL_PERCENT;
+        let is_at_quota =
+            quota > 0 && status.db_size.saturating_mul(100) / quota >= QUOTA_CRITICAL_PERCENT;
         let free = number("etcd_server_auto_free_disk_available_bytes");
         let is_disk_full = number("etcd_server_auto_free_disk_full") == Some(1);
         Self { quota, free, is_at_quota, is_disk_full }

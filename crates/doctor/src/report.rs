@@ -16,6 +16,33 @@ pub struct Report {
     pub passed: Vec<&'static str>,
 }
 
+impl Report {
+    /// Sums up the report.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        match self.findings.iter().map(|finding| finding.severity).max() {
+            Some(Severity::Critical) => Verdict::Critical,
+            Some(Severity::Warning) => Verdict::Warning,
+            _ if self.not_checked.iter().any(|check| !check.skipped) => Verdict::Unknown,
+            Some(Severity::Info) | None => Verdict::Ok,
+        }
+    }
+}
+
+/// The health of a cluster in one word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// No check has failed or found a problem.
+    Ok,
+    /// No problem was found, but a check could not run.
+    Unknown,
+    /// The worst finding is a warning.
+    Warning,
+    /// A finding is critical.
+    Critical,
+}
+
 /// One problem.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {

@@ -1,5 +1,6 @@
 //! The raw observations of a cluster, before any check is run.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::cluster::Member as Entry;
@@ -7,6 +8,8 @@ use client::maintenance::StatusResponse;
 use cluster::hashes::Hash;
 use cluster::releases::Condition;
 use metrics::Readings;
+use metrics::backups::ReceivedReport;
+use serde::Deserialize;
 
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterState {
@@ -17,7 +20,13 @@ pub(crate) struct ClusterState {
     /// The members in the most recent list, or why no endpoint has given one.
     pub(crate) members: Result<Vec<Member>, Failure>,
     pub(crate) hashes: Hashes,
+    /// What each member that has responded knows of backups, by its ID.
+    pub(crate) backup_reports: Vec<(u64, BackupReports)>,
     pub(crate) tls_listeners: Vec<TlsListener>,
+    /// The certificates that the doctor itself presents or trusts.
+    pub(crate) own_certificates: Vec<OwnCertificate>,
+    /// The answers of the members that have responded, by ID. `None` if a member offers no review.
+    pub(crate) reviews: BTreeMap<u64, Result<Option<Review>, Failure>>,
     /// A message for each member that has v2 keys.
     pub(crate) v2_keys: Vec<String>,
     /// The IDs of the members that have `--force-new-cluster` on their command line.
@@ -25,6 +34,9 @@ pub(crate) struct ClusterState {
     /// The result of [`crate::query_auth_condition`].
     pub(crate) auth_condition: Result<Option<Condition>, String>,
 }
+
+/// The reports that a member has kept; `None` if it takes none.
+pub(crate) type BackupReports = Result<Option<Vec<ReceivedReport>>, Failure>;
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,4 +186,34 @@ pub(crate) struct TlsListener {
 pub(crate) struct Certificate {
     pub(crate) common_name: String,
     pub(crate) validity: x509::Validity,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct OwnCertificate {
+    pub(crate) certificate: Certificate,
+    pub(crate) file: String,
+    pub(crate) is_leaf: bool,
+}
+
+/// A member's review of its own settings, from `/debug/settings?review`.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(crate) struct Review {
+    pub(crate) shared: Vec<SharedSetting>,
+    pub(crate) start_errors: Vec<StartError>,
+    pub(crate) changed_by_restart: Vec<String>,
+}
+
+/// A setting that is normally the same on all members.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct SharedSetting {
+    pub(crate) name: String,
+    pub(crate) value: String,
+    pub(crate) must_agree: bool,
+}
+
+/// Something that would keep a member from serving after a restart.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct StartError {
+    pub(crate) message: String,
+    pub(crate) advice: Option<String>,
 }

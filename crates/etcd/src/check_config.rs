@@ -8,9 +8,11 @@
 
 mod env_file;
 mod invocation;
+mod paths;
 mod pod;
 #[cfg(test)]
 mod setup_tests;
+mod shell_script;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -19,12 +21,13 @@ mod warnings;
 
 use std::process::ExitCode;
 
+use rpc::StartError;
 use serde_json::{Value, json};
 use server::{LaunchError, LaunchOptions, tls};
 use settings::table;
 
-use self::env_file::Variables;
-use self::invocation::Invocation;
+use self::invocation::{Invocation, Variables};
+use self::paths::Unwritable;
 use self::source::Source;
 use crate::commandline::{FlagError, UsageError};
 use crate::file::budget::Budget;
@@ -44,6 +47,8 @@ struct Problem {
     details: Vec<String>,
     /// What to change, unless the message says it.
     advice: Option<String>,
+    /// Set if the cause is a path that this process could not write to.
+    unwritable: Option<Unwritable>,
 }
 
 impl Problem {
@@ -56,7 +61,7 @@ impl Problem {
     }
 
     fn to_json(&self) -> Value {
-        let Self { stops_start, message, details, advice } = self;
+        let Self { stops_start, message, details, advice, .. } = self;
         json!({"stops_start": stops_start, "message": message, "details": details, "advice": advice})
     }
 }
@@ -84,13 +89,23 @@ pub(crate) fn main(arguments: &[String], process_env: Environment) -> ExitCode {
     };
     invocation.flags.extend_from_slice(flags);
     let mut problems: Vec<_> = invocation.warnings.into_iter().map(Problem::warning).collect();
+    let other_user = invocation.user.filter(|user| !user.assume());
     let godebug = invocation.variables.remove("GODEBUG").unwrap_or_default();
     problems.extend(check(
         &invocation.flags,
         &invocation.variables.into_iter().collect(),
         &godebug,
     ));
-    report(&problems)
+    report(&paths::for_member(problems, &invocation.provided_dirs, other_user.as_ref()))
+}
+
+/// The errors with which a member would not start. Its warnings are logged.
+pub(crate) fn start_errors(options: &Options) -> Vec<StartError> {
+    let errors = check_options(options);
+    errors
+        .into_iter()
+        .map(|Problem { message, advice, .. }| StartError { message, advice })
+        .collect()
 }
 
 fn report(problems: &[Problem]) -> ExitCode {
@@ -103,10 +118,14 @@ fn report(problems: &[Problem]) -> ExitCode {
 
 /// Reads `text` as each kind of source, without access to files. Returns how many accept it.
 pub(crate) fn parse_as_each_source(text: &str) -> usize {
-    let env_file = env_file::read(text.as_bytes(), &mut Variables::new(), &mut Budget::default());
+    let [script, env_file] = [shell_script::read, env_file::read]
+        .map(|read| read(text.as_bytes(), &mut Variables::new(), &mut Budget::default()));
     let unit = [text.replace("EnvironmentFile", "Unused")];
     let unit = unit::parse("etcd@1.service", "host", &unit, Budget::default());
-    [env_file.is_ok(), unit.is_ok(), pod::parse(text).is_ok()].into_iter().map(usize::from).sum()
+    [script.is_ok(), env_file.is_ok(), unit.is_ok(), pod::parse(text).is_ok()]
+        .into_iter()
+        .map(usize::from)
+        .sum()
 }
 
 /// The settings of the sources, which take the place of this process's own variables.
@@ -234,7 +253,8 @@ fn check_options(options: &Options) -> Vec<Problem> {
         LaunchOptions::default().with_extra_settings(options.extra_settings.clone());
     let problem = |error: LaunchError| {
         let advice = Some(options.config.advice_for(&error));
-        let mut problem = Problem { advice, ..Problem::error(error.to_string()) };
+        let unwritable = Unwritable::of(&error);
+        let mut problem = Problem { advice, unwritable, ..Problem::error(error.to_string()) };
         if matches!(error, LaunchError::Initial(_)) {
             problem
                 .details
@@ -242,5 +262,6 @@ fn check_options(options: &Options) -> Vec<Problem> {
         }
         problem
     };
-    options.config.preflight(&launch_options).into_iter().map(problem).collect()
+    let errors = options.config.preflight(&launch_options).into_iter().map(problem);
+    errors.chain(options.log.outputs.iter().filter_map(paths::check_log_output)).collect()
 }

@@ -58,6 +58,11 @@ pub(crate) fn read(path: &str) -> Result<Contents, String> {
     parse(&bytes).map_err(|reason| format!("{path}: {reason}"))
 }
 
+/// Whether the path is a pipe or anything else that cannot be read a second time.
+pub(crate) fn is_irregular(path: &str) -> bool {
+    platform::fs::metadata(path).is_ok_and(|file| !file.is_file() && !file.is_dir())
+}
+
 /// Reads a file that is no larger than a configuration file may be.
 pub(crate) fn read_bytes(path: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();

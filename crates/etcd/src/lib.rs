@@ -20,9 +20,11 @@ mod help;
 mod live_settings;
 mod options;
 mod restart;
+mod review;
 mod secrets;
 mod signals;
 mod size;
+mod spelling;
 mod unapplied;
 
 use std::ffi::OsString;
@@ -45,6 +47,7 @@ use crate::diagnostic::Diagnostic;
 use crate::live_settings::LiveSettings;
 use crate::options::{Action, Options, OptionsError};
 use crate::restart::Restarter;
+use crate::review::Startup;
 use crate::signals::{ImmediateExit, Signals};
 
 /// Freed buffers of at least this many KiB are returned to the OS immediately. With mimalloc's
@@ -105,7 +108,7 @@ pub fn main() -> ExitCode {
             print!("{}", help::version());
             ExitCode::SUCCESS
         }
-        Ok(Action::Run(options)) => run(&binary, &arguments, *options),
+        Ok(Action::Run(options)) => run(&binary, Startup { arguments, environment }, *options),
         Err(OptionsError::Usage(UsageError::Help)) => {
             println!("{}", help::help());
             ExitCode::SUCCESS
@@ -204,12 +207,12 @@ fn read_args_and_env() -> Result<(Vec<String>, Environment), String> {
     Ok((arguments, variables))
 }
 
-fn run(binary: &str, arguments: &[String], mut options: Options) -> ExitCode {
+fn run(binary: &str, startup: Startup, mut options: Options) -> ExitCode {
     let Some((signals, immediate_exit, restarter)) = prepare_process(binary, &mut options) else {
         return ExitCode::FAILURE;
     };
     options.log_diagnostics();
-    let command_line = std::iter::once(binary).chain(arguments.iter().map(String::as_str));
+    let command_line = std::iter::once(binary).chain(startup.arguments.iter().map(String::as_str));
     info!(args = ?List::new(secrets::redact_args(command_line)), "Running: ");
     if let Some(reason) =
         options.validation_error.take().or(platform::Resources::check_variable().err())
@@ -251,8 +254,14 @@ fn run(binary: &str, arguments: &[String], mut options: Options) -> ExitCode {
         restarter.record_data_dir();
     }
     let Options { values, config_file: file, .. } = options;
-    let live_settings =
-        LiveSettings { values, config_file: file, member: member.reconfigurer(), restarter };
+    let live_settings = LiveSettings {
+        values,
+        config_file: file,
+        startup,
+        member: member.reconfigurer(),
+        peers: member.reconnection(),
+        restarter,
+    };
     if let Err(err) = live_settings.serve(settings_rx) {
         warn!(error = %err, "cannot start a thread; settings cannot change until a restart");
     }
@@ -338,7 +347,8 @@ fn log_failed_launch(err: &LaunchError, advice: &str) {
     if !matches!(err, LaunchError::Corrupt(_)) {
         error!(error = text.as_str(), "bootstrap failed");
     }
-    error!(level = "fatal", error = text.as_str(), advice, "discovery failed");
+    // DIFF(etcd): etcd's message is "discovery failed", whatever the cause is.
+    error!(level = "fatal", error = text.as_str(), advice, "failed to start");
 }
 
 /// Lets the member run until a signal arrives or it is removed from its cluster, and then stops it.

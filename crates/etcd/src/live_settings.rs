@@ -8,21 +8,22 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread;
 
-use platform::fs;
 use rpc::{
     SettingChange, SettingValue, SettingsAction, SettingsCall, SettingsRefusal, SettingsReply,
     SettingsRights,
 };
 use server::Config;
-use server::settings::Reconfigurer;
+use server::settings::{Reconfigurer, Reconnection};
 use settings::types::Optional;
-use settings::{Declaration, Given, Kind, Setting, Source, Values, table};
+use settings::{Declaration, Given, Setting, Source, Values, table};
 use tracing::{info, warn};
 
 use crate::commandline::{self, Origin};
 use crate::diagnostic::Diagnostic;
 use crate::options;
 use crate::restart::Restarter;
+use crate::review::{self, Startup};
+use crate::spelling::{self, normalize};
 use crate::{file, size};
 
 /// The capacity of the request queue. Further clients are told to retry.
@@ -39,7 +40,9 @@ pub(crate) struct LiveSettings {
     pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
     pub(crate) config_file: Option<String>,
+    pub(crate) startup: Startup,
     pub(crate) member: Reconfigurer,
+    pub(crate) peers: Reconnection,
     /// Set if the process may re-exec itself.
     pub(crate) restarter: Option<Arc<Restarter>>,
 }
@@ -73,9 +76,19 @@ impl LiveSettings {
                 self.change(requested, permissions, Vec::new())
             }
             SettingsAction::Reload => self.reload(force),
+            SettingsAction::Review => {
+                let file = self.config_file.as_deref();
+                Ok(review::review(
+                    &self.startup,
+                    file,
+                    &self.values,
+                    self.member.config(),
+                    &self.peers,
+                ))
+            }
         };
         match &result {
-            Ok(SettingsReply::List { .. }) => {}
+            Ok(SettingsReply::List { .. } | SettingsReply::Review { .. }) => {}
             Ok(SettingsReply::Changed { changed, .. }) => {
                 let changed = changed.iter().map(|change| format!("{}={}", change.name, change.to));
                 self.member.record(&requester, &changed.collect::<Vec<_>>(), None);
@@ -86,7 +99,9 @@ impl LiveSettings {
                 // A rejected value may be a password.
                 let names = match action {
                     SettingsAction::Set(requested) => requested.into_keys().collect(),
-                    SettingsAction::List | SettingsAction::Reload => Vec::new(),
+                    SettingsAction::List | SettingsAction::Reload | SettingsAction::Review => {
+                        Vec::new()
+                    }
                 };
                 self.member.record(&requester, &names, Some(&error));
             }
@@ -119,7 +134,7 @@ impl LiveSettings {
         let path = self.config_file.as_ref().ok_or_else(no_file_error)?;
         info!(path, "reading the configuration file again");
         // Opening a pipe would block this thread until a writer comes.
-        if fs::metadata(path).is_ok_and(|file| !file.is_file()) {
+        if file::is_irregular(path) {
             return Err(format!("{path} is not a regular file, so it cannot be read again").into());
         }
         let contents = file::read(path)?;
@@ -148,15 +163,8 @@ impl LiveSettings {
             )
             .into());
         }
-        let differs = |setting: &&Declaration| {
-            // Feature gates have one entry each. For other settings, a default that is written out
-            // is no change.
-            if setting.is(&table::FEATURE_GATES) {
-                file_values.all(setting).ne(self.values.all(setting))
-            } else {
-                file_values.text(setting) != self.values.text(setting)
-            }
-        };
+        let differs =
+            |setting: &&Declaration| spelling::differs(setting, &file_values, &self.values);
         let need_restart =
             settings_needing_restart().filter(differs).map(|setting| setting.name).collect();
         let requested = settings::changeable()
@@ -308,16 +316,4 @@ fn check(name: &str, value: &str) -> Result<Given, String> {
         }
     };
     Ok(Given { setting, text, source: Source::CommandLine })
-}
-
-/// Writes a valid number or boolean in its plain form, which shows how it was read: `010` is 8.
-fn normalize(setting: &Declaration, text: &str) -> String {
-    let normalized = match setting.kind {
-        Kind::Bool => gotext::parse_bool(text).ok().map(|value| value.to_string()),
-        Kind::Int | Kind::Uint | Kind::Uint32 => {
-            cobra::goflag::number::<i128>(text).ok().map(|number| number.to_string())
-        }
-        _ => None,
-    };
-    normalized.unwrap_or_else(|| text.to_owned())
 }

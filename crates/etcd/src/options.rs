@@ -180,6 +180,7 @@ pub(crate) fn prefix_quota_warnings(rules: &str) -> impl Iterator<Item = String>
 /// The options of the `/debug` HTTP endpoints.
 pub(crate) fn debug_endpoints(values: &Values) -> DebugEndpoints {
     DebugEndpoints::default()
+        .serving_profiles(values.get(&table::ENABLE_PPROF))
         .enabled(values.get(&table::ENABLE_DEBUG_PAGES))
         .allowing_tls_path_changes(values.get(&table::ALLOW_TLS_PATH_CHANGES))
 }

@@ -104,6 +104,11 @@ impl<'a> Backup<'a> {
         }
     }
 
+    /// Whether the file ends with a hash, as a snapshot does.
+    pub(crate) fn has_hash(&self) -> bool {
+        self.source.has_hash
+    }
+
     /// Writes the database to a new file.
     pub(crate) fn copy_to(&self, path: &Path) -> Result {
         let copy = platform::create_locked(path).map_err(Failure::disk("open", path))?;

@@ -85,9 +85,8 @@ const RESTORE: &[Flag] = &[
     Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0"),
     member::BUMP,
     member::MARK_COMPACTED,
-    // DIFF(etcd): the upstream tool has no such flag. It is hidden here, so that the help stays the
-    // same.
-    member::SET_ASIDE.hidden(),
+    // DIFF(etcd): the upstream tool has no such flag.
+    member::SET_ASIDE,
 ];
 
 /// The flags that describe a restored member, in `snapshot restore` and `backup restore`.

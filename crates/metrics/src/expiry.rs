@@ -1,51 +1,58 @@
-//! The certificate expiry metric.
+//! The metrics of the certificates' validity.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
 use tls::InUse;
 
-/// Collects `etcd_tls_certificate_expiration_timestamp_seconds`. It looks at the files at every
-/// scrape, so the metric follows a rotation without waiting for a handshake. A process without
-/// certificates does not have the metric.
-// DIFF(etcd): etcd has no such metric.
+/// Collects the expiry and the lifetime of each certificate. It looks at the files at every scrape,
+/// so the metrics follow a rotation without waiting for a handshake. A process without certificates
+/// does not have them.
+// DIFF(etcd): etcd has no such metrics.
 #[derive(Debug)]
 pub struct ExpiryCollector {
     certificates: InUse,
-    /// Has no series. It holds the description.
-    template: IntGaugeVec,
+    /// These have no series. They hold the descriptions.
+    templates: [IntGaugeVec; 2],
 }
 
 impl ExpiryCollector {
     /// A collector for these certificates.
     #[must_use]
     pub fn new(certificates: InUse) -> Self {
-        Self { certificates, template: gauges() }
+        Self { certificates, templates: gauges() }
     }
 }
 
 impl Collector for ExpiryCollector {
     fn desc(&self) -> Vec<&Desc> {
-        self.template.desc()
+        self.templates.iter().flat_map(Collector::desc).collect()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let gauges = gauges();
+        let [expirations, lifetimes] = gauges();
         for expiry in self.certificates.expiries() {
             let file = expiry.file.to_string_lossy();
             let position = expiry.position.to_string();
             let labels = [expiry.common_name.as_str(), &file, expiry.kind, &position];
-            gauges.with_label_values(&labels).set(expiry.not_after);
+            expirations.with_label_values(&labels).set(expiry.not_after);
+            let lifetime = expiry.not_after.saturating_sub(expiry.not_before);
+            lifetimes.with_label_values(&labels).set(lifetime);
         }
-        gauges.collect()
+        [expirations, lifetimes].iter().flat_map(Collector::collect).collect()
     }
 }
 
-fn gauges() -> IntGaugeVec {
-    let options = Opts::new(
+fn gauges() -> [IntGaugeVec; 2] {
+    let expiration = Opts::new(
         "etcd_tls_certificate_expiration_timestamp_seconds",
         "The unix time at which a certificate in use expires.",
     );
+    let lifetime = Opts::new(
+        "etcd_tls_certificate_lifetime_seconds",
+        "The length of the whole validity period of a certificate in use.",
+    );
     let labels = ["common_name", "file", "kind", "position"];
-    IntGaugeVec::new(options, &labels).expect("a fixed description")
+    [expiration, lifetime]
+        .map(|options| IntGaugeVec::new(options, &labels).expect("a fixed description"))
 }

@@ -5,6 +5,8 @@
 //! [`ProcessCollector`] and an [`ExpiryCollector`] to their own registry. The tools parse a
 //! member's `/metrics` response with [`Readings`].
 
+pub mod backups;
+mod budgets;
 mod calls;
 mod expiry;
 mod family;
@@ -16,6 +18,7 @@ mod readings;
 mod scrub;
 pub mod text;
 
+pub use budgets::BudgetGauges;
 pub use calls::{CallCounters, call_labels};
 pub use expiry::ExpiryCollector;
 pub use log::LogCollector;

@@ -178,6 +178,8 @@ metrics! {
         server_learner_promote_successes: IntCounter() =
             "The total number of successful learner promotions while this member is leader.";
         server_leader_changes_seen_total: IntCounter() = "The number of leader changes seen.";
+        server_memory_budget_limit: IntGaugeVec("budget", "unit") = "The limit of a memory budget.";
+        server_memory_budget_used: IntGaugeVec("budget", "unit") = "The part of a memory budget that is in use.";
         server_proposals_applied_total: IntGauge() = "The total number of consensus proposals applied.";
         server_proposals_committed_total: IntGauge() = "The total number of consensus proposals committed.";
         server_proposals_failed_total: IntCounter() = "The total number of failed proposals seen.";

@@ -6,6 +6,8 @@
 //! and replaces the other functions that we use. [`Stat`] replaces the methods that call `stat`.
 
 #[cfg(unix)]
+mod access;
+#[cfg(unix)]
 mod directory;
 
 use std::fs::DirBuilder;
@@ -18,6 +20,8 @@ pub use std::fs::{
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+#[cfg(unix)]
+pub use self::access::{Writable, act_as_user, check_writable};
 #[cfg(unix)]
 pub use self::directory::{DirEntry, ReadDir, read_dir, remove_dir_all};
 use crate::CreateMode as _;

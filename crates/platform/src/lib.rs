@@ -36,6 +36,7 @@ mod process;
 #[cfg(unix)]
 mod program;
 mod resources;
+pub mod sampler;
 #[cfg(unix)]
 pub mod signals;
 mod size;

@@ -4,7 +4,7 @@
 //! tools and proxies die by the signal.
 
 use std::ffi::c_int;
-use std::{mem, ptr};
+use std::{io, mem, ptr};
 
 use libc::{
     SIG_DFL, SIG_IGN, SIGABRT, SIGALRM, SIGBUS, SIGCHLD, SIGFPE, SIGILL, SIGINT, SIGIO, SIGPROF,
@@ -96,13 +96,27 @@ fn disposition(signal: c_int) -> sighandler_t {
 
 /// This fails only for a signal that an emulator has reserved, which then stays as it is.
 fn set_disposition(signal: c_int, handler: sighandler_t) {
-    // SAFETY: zeros are a valid `sigaction`, and the only handler does nothing.
-    unsafe {
+    // SAFETY: the only handler does nothing.
+    let _ = unsafe { set_action(signal, handler, 0) };
+}
+
+/// Installs a handler, after which interrupted system calls are restarted.
+///
+/// # Safety
+/// The handler is async-signal-safe, and takes the arguments that `flags` ask for.
+pub(crate) unsafe fn set_action(
+    signal: c_int,
+    handler: sighandler_t,
+    flags: c_int,
+) -> io::Result<()> {
+    // SAFETY: zeros are a valid `sigaction`.
+    let result = unsafe {
         let mut action: libc::sigaction = mem::zeroed();
         action.sa_sigaction = handler;
-        action.sa_flags = libc::SA_RESTART;
+        action.sa_flags = flags | libc::SA_RESTART;
         // A burst of signals must not pile up on the stack.
         libc::sigfillset(&raw mut action.sa_mask);
-        libc::sigaction(signal, &raw const action, ptr::null_mut());
-    }
+        libc::sigaction(signal, &raw const action, ptr::null_mut())
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -14,6 +14,8 @@ pub struct Usage {
     pub threads: u64,
     /// The resident set size, including mapped files.
     pub resident_bytes: u64,
+    /// The resident memory that no file backs: the heap, and the stacks of the threads.
+    pub anonymous_bytes: u64,
     /// The size of the address space.
     pub virtual_bytes: u64,
     /// The number of open descriptors.
@@ -72,11 +74,15 @@ mod linux {
         let boot_time =
             number(text("/proc/stat").lines().find_map(|line| line.strip_prefix("btime ")));
         let network = network_bytes(&text("/proc/self/net/netstat"));
+        let status = text("/proc/self/status");
+        let anonymous = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+        let anonymous_kib = number(anonymous.and_then(|text| text.strip_suffix("kB")));
         Some(Usage {
             cpu_seconds: seconds(field(14).saturating_add(field(15))),
             start_time: boot_time as f64 + seconds(field(22)),
             threads: field(20),
             resident_bytes: field(24).saturating_mul(rustix::param::page_size() as u64),
+            anonymous_bytes: anonymous_kib.saturating_mul(1024),
             virtual_bytes: field(23),
             open_files: open_files("/proc/self/fd"),
             received_bytes: network.received,

@@ -92,7 +92,7 @@ const GRPC_PROXY: &[Flag] = &[
     Flag::new("resolver-prefix", Text, "", "key prefix under which proxies register, so that each lists all of them"),
     Flag::new("resolver-ttl", Int, "0", "TTL of the registration in seconds"),
     Flag::new("namespace", Text, "", "prefix that is added to all keys"),
-    Flag::switch("enable-pprof", "accepted for compatibility; there is no Go runtime to profile"),
+    Flag::switch("enable-pprof", "accepted for compatibility; only members serve profiles"),
     Flag::new("data-dir", Text, "default.proxy", "directory for the certificate of --auto-tls"),
     Flag::new("max-send-bytes", Int, "1572864", "maximum size of a request sent to a member"),
     Flag::new("max-recv-bytes", Int, "2147483647", "maximum size of a response received from a member"),

@@ -68,7 +68,7 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
     let address = listener.address;
     info!(%address, "listening for gRPC proxy client requests");
     if input.bool("enable-pprof") {
-        warn!("--enable-pprof has no effect: this proxy has no Go runtime to profile");
+        warn!("--enable-pprof has no effect: only members serve profiles");
     }
     let members = Rc::new(MemberClients::connect(input, member_tls).await?);
     let metrics = Rc::new(Metrics::new());

@@ -160,7 +160,8 @@ impl<S: Storage> Node<S> {
 
     /// Acknowledges that all work in `ready` is done, which makes the next one available. The
     /// application may take the committed entries out of `ready` and apply them later, as long as
-    /// it keeps their order.
+    /// it keeps their order. A configuration change counts as unapplied until it is passed to
+    /// [`apply_conf_change`](Self::apply_conf_change).
     ///
     /// # Panics
     /// If there is no `Ready` to acknowledge, or with [`Config::async_storage_writes`], where
@@ -183,11 +184,11 @@ impl<S: Storage> Node<S> {
 
     // ---- the configuration ----
 
-    /// Applies a committed configuration change. The application must call this for each such entry
-    /// when it applies the entry, unless it rejects the change; [`Entry::decode_conf_change`]
-    /// returns it. Returns the configuration to store with the next snapshot. If the change adds a
-    /// member, [take that snapshot now](raft#adding-a-member-after-a-compaction). If it removes
-    /// this member, proposals wait from now on until there is another leader.
+    /// Applies or rejects a committed configuration change. The application must call this once for
+    /// each such entry, in the order of the log; see [`RawNode::apply_conf_change`]. Returns the
+    /// configuration to store with the next snapshot. If the change adds a member, [take that
+    /// snapshot now](raft#adding-a-member-after-a-compaction). If it removes this member, proposals
+    /// wait from now on until there is another leader.
     ///
     /// # Errors
     /// [`Error::Stopped`], or [`Error::ConfChange`], see [`RawNode::apply_conf_change`]. (etcd

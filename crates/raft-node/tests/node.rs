@@ -138,10 +138,15 @@ fn receive_heartbeat(node: &Member, from: u64, term: u64) {
     node.step(heartbeat).wait_for(PATIENCE).expect("a leader's");
 }
 
-/// The change that removes member 1.
-fn removal() -> ConfChangeV2 {
-    let change_type = ConfChangeType::RemoveNode;
-    ConfChange { change_type, node_id: 1, ..ConfChange::default() }.to_v2()
+/// Lets the only voter commit and apply a change.
+fn change(node: &Member, change_type: ConfChangeType, node_id: u64) -> Result<ConfState, Error> {
+    let change = ConfChange { change_type, node_id, ..ConfChange::default() }.to_v2();
+    node.propose_conf_change_v2(&change).wait_for(PATIENCE).expect("it leads");
+    while let Ok(Some(ready)) = node.ready().now() {
+        store(node, &ready);
+        node.advance(ready);
+    }
+    node.apply_conf_change(&change)
 }
 
 fn lines(node: &Member) -> Vec<String> {
@@ -432,17 +437,22 @@ fn ticks_elect_a_leader() {
 #[test]
 fn a_removed_leader_takes_no_proposals() {
     let node = leader_of_one();
-    let add = ConfChange { node_id: 2, ..ConfChange::default() };
-    node.apply_conf_change(&add.to_v2()).expect("possible");
-    let conf_state = node.apply_conf_change(&removal()).expect("possible");
-    assert_eq!(conf_state.voters, [2]);
+    change(&node, ConfChangeType::AddNode, 2).expect("possible");
+    let change_type = ConfChangeType::RemoveNode;
+    let removal = ConfChange { change_type, node_id: 1, ..ConfChange::default() };
+    node.propose_conf_change(&removal).wait_for(PATIENCE).expect("it leads");
+    let msg_type = MessageType::AppResp;
+    let acknowledgement = Message { msg_type, from: 2, term: 1, index: 4, ..Message::default() };
+    node.step(acknowledgement).wait_for(PATIENCE).expect("a follower's");
+    handle(&node);
+    assert_eq!(node.status().expect("not stopped").config.to_string(), "voters=(2)");
     assert_eq!(node.propose("x".into()).wait_for(Duration::ZERO), Err(Error::DeadlineExceeded));
 }
 
 #[test]
 fn a_change_that_is_impossible_is_an_error() {
     let node = leader_of_one();
-    let rejected = node.apply_conf_change(&removal());
+    let rejected = change(&node, ConfChangeType::RemoveNode, 1);
     assert_eq!(rejected, Err(Error::ConfChange(raft::ConfChangeError::RemovedAllVoters)));
     assert_eq!(node.propose("x".into()).wait_for(PATIENCE), Ok(()));
 }
@@ -697,9 +707,9 @@ fn both_sides_report_a_snapshot_that_does_not_list_its_recipient() {
         storage.create_snapshot(last_index, None, Bytes::new()).expect("newer");
         storage.compact(last_index).expect("not compacted yet");
     });
-    let change = ConfChange { node_id: 2, ..ConfChange::default() };
-    leader.apply_conf_change(&change.to_v2()).expect("possible");
-    let joiner = Node::restart(Config::new(2), MemoryStorage::new()).expect("a valid config");
+    change(&leader, ConfChangeType::AddNode, 2).expect("possible");
+    let config = Config { app_manages_snapshots: true, ..Config::new(2) };
+    let joiner = Node::restart(config, MemoryStorage::new()).expect("a valid config");
     for (from, to) in [(&leader, &joiner), (&joiner, &leader), (&leader, &joiner)] {
         for message in handle(from).0 {
             to.step(message).wait().expect("a correct message");

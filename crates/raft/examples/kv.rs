@@ -127,7 +127,7 @@ impl Member {
             // 4. Tell Raft that the work is done, so that it can return more.
             self.node.advance(ready);
 
-            // A new member refuses a snapshot that does not list it, so replace the old one.
+            // A new member that runs etcd-io/raft needs a snapshot that lists it.
             if has_conf_change {
                 self.compact();
             }

@@ -1,5 +1,6 @@
 //! Configuration changes: one voter at a time, or through joint consensus (thesis §4).
 
+use crate::config::is_local_target;
 use crate::pb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 use crate::tracker::{Config, Progress, ProgressMap, ProgressTracker};
 
@@ -27,9 +28,18 @@ pub enum ConfChangeError {
     #[error("removed all voters")]
     RemovedAllVoters,
     /// After this entry was passed to the application, the member received a snapshot that includes
-    /// the change and is not installed yet. The current configuration is already the snapshot's.
+    /// the change. The current configuration is already the snapshot's.
     #[error("superseded by a snapshot that is being installed")]
     Superseded,
+    /// The change is not the next one among the committed entries that the application was given.
+    #[error(
+        "not the next committed change; apply or reject each one once, in the order of the log"
+    )]
+    NotPending,
+    /// The change adds [`LOCAL_APPEND_THREAD`](crate::LOCAL_APPEND_THREAD) or
+    /// [`LOCAL_APPLY_THREAD`](crate::LOCAL_APPLY_THREAD).
+    #[error("{0:x} is not a valid member id")]
+    ReservedId(u64),
     /// A stored configuration contradicts itself.
     #[error("{0}")]
     Inconsistent(String),
@@ -140,6 +150,9 @@ impl PendingConfig<'_> {
                 continue;
             }
             match change.change_type {
+                ConfChangeType::AddNode | ConfChangeType::AddLearnerNode if is_local_target(id) => {
+                    return Err(ConfChangeError::ReservedId(id));
+                }
                 ConfChangeType::AddNode => self.make_voter(id),
                 ConfChangeType::AddLearnerNode => self.make_learner(id),
                 ConfChangeType::RemoveNode => {

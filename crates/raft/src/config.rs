@@ -42,7 +42,7 @@ pub struct Config {
     /// Heartbeat interval of a leader.
     pub heartbeat_tick: u32,
     /// Index of the last entry that the application applied before a restart. Entries up to it are
-    /// not passed to the application again.
+    /// not passed to the application again, so the stored configuration must include their changes.
     pub applied: u64,
     /// Deliver storage work as messages instead of through `Ready` and `advance`.
     ///
@@ -51,6 +51,10 @@ pub struct Config {
     /// in order and drop none. The content of an append message must be durable before its
     /// `responses` are delivered, whether to other members or to this one.
     pub async_storage_writes: bool,
+    /// The application handles snapshots as etcd's server does: it installs one only after the
+    /// entries that it was given before, and sends only snapshots that list their recipient. Raft
+    /// then passes a snapshot on without waiting for apply, and refuses one that omits this member.
+    pub app_manages_snapshots: bool,
     /// Maximum size of the encoded entries in one append message; 0 means one entry per message.
     pub max_size_per_msg: u64,
     /// Maximum size of the encoded committed entries that are passed to the application but not yet
@@ -75,7 +79,7 @@ pub struct Config {
     pub disable_proposal_forwarding: bool,
     /// A leader appends configuration changes without checking them against the current
     /// configuration. This is for applications that check changes themselves; an impossible change
-    /// fails when it is applied.
+    /// fails when it is applied. A change of the voters must still be applied before the next.
     pub disable_conf_change_validation: bool,
     /// A leader that is removed or demoted to a learner becomes a follower.
     pub step_down_on_removal: bool,
@@ -97,6 +101,7 @@ impl Config {
             heartbeat_tick: 1,
             applied: 0,
             async_storage_writes: false,
+            app_manages_snapshots: false,
             max_size_per_msg: NO_LIMIT,
             max_committed_size_per_ready: 0,
             max_uncommitted_entries_size: 0,
@@ -182,6 +187,21 @@ pub enum ConfigError {
     /// learner.
     #[error("stored config contradicts itself: {0}")]
     ConfStateNotEquivalent(String),
+    /// The storage has no configuration, and its log does not begin with one either.
+    #[error("the storage has entries but no config; store the config that the cluster began with")]
+    ConfStateMissing,
+    /// The entries that the application has applied or compacted may have changed the stored
+    /// configuration, so the member could win an election with outdated voters.
+    #[error(
+        "the stored config at index {index} may lack changes up to the applied index {applied}; \
+         store a snapshot at that index before the start"
+    )]
+    ConfStateOutdated {
+        /// The [index of the stored configuration](crate::Storage::conf_state_index).
+        index: u64,
+        /// [`Config::applied`], or the index of the last compacted entry.
+        applied: u64,
+    },
     /// The stored commit index or `applied` is outside the stored log.
     #[error("{id:x} {name} {index} is out of range [{low}, {high}]")]
     OutOfRange {

@@ -27,6 +27,13 @@ pub enum Error {
         /// What is wrong with the message.
         reason: &'static str,
     },
+    /// This new member has refused the leader's log, which does not name the initial members
+    /// because they were not [bootstrapped](crate::RawNode::bootstrap). It catches up once the
+    /// leader has a snapshot.
+    ///
+    /// DIFF(etcd): in etcd it takes itself for the only voter.
+    #[error("raft: the leader's log does not name the initial members; take a snapshot there")]
+    SnapshotRequired,
     /// The leader's commit index is beyond the end of this member's log, although the leader knows
     /// that the member once had these entries. The log was lost or corrupted, and the member must
     /// not continue.
@@ -49,7 +56,7 @@ pub enum BootstrapError {
     /// No peer was given.
     #[error("must provide at least one peer to Bootstrap")]
     NoPeers,
-    /// The storage has entries or a snapshot.
+    /// The member has entries, a snapshot, or a configuration with other members.
     #[error("can't bootstrap a nonempty Storage")]
     NonemptyStorage,
     /// A peer's ID is 0, [`LOCAL_APPEND_THREAD`](crate::LOCAL_APPEND_THREAD) or

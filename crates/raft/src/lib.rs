@@ -46,7 +46,8 @@
 //!    is still writing: thesis §10.2.1.)
 //! 3. Replace the state machine's state with `snapshot`, then apply `committed_entries`. Pass
 //!    what [`Entry::decode_conf_change`] finds in them to [`RawNode::apply_conf_change`]. Then
-//!    respond to the clients and reads whose index is applied.
+//!    respond to the clients and reads whose index is applied. This step may also be finished after
+//!    the next, for example on another thread.
 //! 4. Pass the `Ready` back to [`RawNode::advance`].
 //!
 //! One `Ready` contains the work of all calls since the previous one, so many proposals can share
@@ -55,17 +56,16 @@
 //! # Adding a member after a compaction
 //!
 //! A new member starts with an empty storage and without [`RawNode::bootstrap`]. If the leader has
-//! compacted its log, it sends the member a snapshot. As in etcd, a member refuses a snapshot whose
-//! configuration does not list it, which is true of each snapshot from before it was added. No call
-//! fails, but the member does not catch up. To prevent that:
+//! compacted its log, it sends the member a snapshot, which may be from before the member was
+//! added. Call [`RawNode::report_snapshot`] for each snapshot that was sent. Until then, the leader
+//! may send that member nothing else.
 //!
-//! 1. Take a snapshot after applying a configuration change, with the [`ConfState`] that
-//!    [`RawNode::apply_conf_change`] has returned. Do so on each member, since any may lead later.
-//! 2. Call [`RawNode::report_snapshot`] for each snapshot that was sent. Until then, the leader
-//!    sends that member no other.
-//!
-//! Both sides can detect the problem: the leader with [`RawNode::members_needing_newer_snapshot`],
-//! and the new member with [`RawNode::refused_snapshots`]. The same two steps repair it.
+//! A member that runs etcd-io/raft, or has [`Config::app_manages_snapshots`], refuses a snapshot
+//! whose configuration does not list it. For such members, take a snapshot after applying a
+//! configuration change, with the [`ConfState`] that [`RawNode::apply_conf_change`] has returned.
+//! Do so on each member, since any may lead later. Both sides can detect that one is missing: the
+//! leader with [`RawNode::members_needing_newer_snapshot`], and the new member with
+//! [`RawNode::refused_snapshots`].
 //!
 //! # Synchronous and asynchronous storage writes
 //!
@@ -78,8 +78,8 @@
 //! of the two recipients handles its messages in order. When a message is done (for an append:
 //! fsynced), deliver its `responses`: those to this member with [`RawNode::step_local`], the others
 //! over the network. Do not call `advance`. Committed entries are passed to the application only
-//! once they are durable on this member. See etcd-io/raft's doc.go, "Usage with Asynchronous
-//! Storage Writes".
+//! once they are durable on this member, and a snapshot only once the entries before it are
+//! applied. See etcd-io/raft's doc.go, "Usage with Asynchronous Storage Writes".
 //!
 //! # Examples
 //!
@@ -145,9 +145,10 @@
 //!
 //! # Invalid input
 //!
-//! Mistakes that a peer or client can make are returned as an [`Error`]. Mistakes that only your
-//! own application can make (a storage that returns entries other than those it was given, an
-//! `advance` without a `Ready`) cause a panic whose message names the broken rule.
+//! Mistakes that a peer or client can make are returned as an [`Error`]. So is a restart, a
+//! compaction or a configuration change that would be unsafe. A storage that returns entries other
+//! than those it was given, or an `advance` without a `Ready`, causes a panic whose message names
+//! the broken rule.
 //! `tests/raft/bad_input.rs` has an example of each.
 //!
 //! Differences from etcd's library are marked `DIFF(etcd)` in the source. None changes the output

@@ -26,7 +26,7 @@ pub(crate) struct RaftLog<S> {
     /// Highest index known to be on a quorum's stable storage.
     pub(crate) committed: u64,
     /// Highest index passed to the application.
-    applying: u64,
+    pub(crate) applying: u64,
     /// Highest index applied.
     pub(crate) applied: u64,
     /// Limit on the encoded size of entries that are passed to the application but not applied.
@@ -68,6 +68,7 @@ impl<S: Storage> RaftLog<S> {
     }
 
     /// Returns the term of the entry at `index`; also works for the entry before the first.
+    #[inline]
     pub(crate) fn term(&self, index: u64) -> Result<u64, OutOfLog> {
         if let Some(term) = self.unstable.term(index) {
             return Ok(term);
@@ -101,6 +102,7 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
+    #[inline]
     pub(crate) fn matches(&self, id: EntryId) -> bool {
         let term = self.term(id.index);
         if known_bugs::known_bug!("append-after-compacted-entry") && term.is_err() {
@@ -140,7 +142,7 @@ impl<S: Storage> RaftLog<S> {
     pub(crate) fn maybe_append(
         &mut self,
         prev: EntryId,
-        entries: Vec<Entry>,
+        mut entries: Vec<Entry>,
         committed: u64,
         logger: &mut Logger,
     ) -> Option<u64> {
@@ -155,7 +157,10 @@ impl<S: Storage> RaftLog<S> {
                 "entry {conflict_index} conflict with committed entry [committed({})]",
                 self.committed
             );
-            self.append(entries.into_iter().skip(pos), conflict_index, logger);
+            if pos > 0 {
+                entries.drain(..pos);
+            }
+            self.append(entries, conflict_index, logger);
         }
         self.commit_to(committed.min(last_new_index));
         Some(last_new_index)
@@ -254,6 +259,7 @@ impl<S: Storage> RaftLog<S> {
             self.committed
         );
         self.applying = index;
+        self.storage.retain_after(index);
         self.applying_size = self.applying_size.saturating_add(size);
         // If the limit left committed entries out, pause even though it is not quite reached.
         // Otherwise the next batch could be a single small entry.
@@ -273,6 +279,7 @@ impl<S: Storage> RaftLog<S> {
 
     /// Returns the committed entries to apply next. With `allow_unstable` they need not be on
     /// stable storage yet.
+    #[inline]
     pub(crate) fn next_committed_entries(&self, allow_unstable: bool) -> Vec<Entry> {
         if !self.has_next_committed_entries(allow_unstable) {
             return Vec::new();
@@ -286,10 +293,11 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
-    /// Whether a committed entry that is not applied yet changes the configuration.
-    pub(crate) fn has_unapplied_conf_changes(&self) -> bool {
-        let mut lo = self.applied + 1;
-        let hi = self.committed + 1;
+    /// Returns the entries of `(after, last]` that change the configuration.
+    pub(crate) fn conf_changes(&self, after: u64, last: u64) -> Vec<Entry> {
+        let mut changes = Vec::new();
+        let mut lo = after + 1;
+        let hi = last + 1;
         // read in pages, so that a long backlog is never in memory as a whole
         while lo < hi {
             let entries = match self.slice(lo, hi, self.applying_size_max) {
@@ -299,12 +307,10 @@ impl<S: Storage> RaftLog<S> {
                 }
             };
             assert!(!entries.is_empty(), "got 0 entries in [{lo}, {hi})");
-            if entries.iter().any(|entry| entry.entry_type.is_conf_change()) {
-                return true;
-            }
             lo += entries.len() as u64;
+            changes.extend(entries.into_iter().filter(|entry| entry.entry_type.is_conf_change()));
         }
-        false
+        changes
     }
 
     // ---- handing out for persistence ----
@@ -353,6 +359,7 @@ impl<S: Storage> RaftLog<S> {
 
     /// Returns the entries from `index` on that fit into `max_size` encoded bytes, but at least one
     /// if there is any.
+    #[inline]
     pub(crate) fn entries(&self, index: u64, max_size: u64) -> Result<Vec<Entry>, OutOfLog> {
         let last = self.last_index();
         if index > last {
@@ -375,7 +382,7 @@ impl<S: Storage> RaftLog<S> {
         }
         let offset = self.unstable.offset;
         if lo >= offset {
-            return Ok(limit_size(self.unstable.slice(lo, hi), max_size).cloned().collect());
+            return Ok(limit_size(self.unstable.slice(lo, hi), max_size));
         }
 
         let stable_hi = hi.min(offset);

@@ -6,6 +6,7 @@ mod follower;
 mod leader;
 mod membership;
 mod outbox;
+mod pending_changes;
 mod reads;
 mod role;
 mod storage_acks;
@@ -32,6 +33,7 @@ pub(crate) use storage_acks::EntrySizes;
 pub(crate) use validate::validate_proposal;
 
 use outbox::Outbox;
+use pending_changes::PendingChanges;
 use timers::Timers;
 
 /// The state of a leader, except the progress of its followers.
@@ -46,8 +48,10 @@ struct LeaderState {
     /// Payload of the entries that this leader has appended and that are not applied yet. It may be
     /// too low, because entries of earlier terms are subtracted as well when they are applied.
     uncommitted_size: u64,
-    /// For each follower whose last snapshot did not list it, the index of that snapshot. This is
-    /// only reported to the application; the algorithm does not read it.
+    /// Whether the log has proposals that the next `Ready` must send.
+    has_unsent_proposals: bool,
+    /// For each follower that cannot catch up with the storage's snapshot, the index that it must
+    /// reach. This is only reported to the application; the algorithm does not read it.
     outdated_snapshots: BTreeMap<u64, u64>,
 }
 
@@ -62,6 +66,9 @@ pub(crate) struct Raft<S> {
     is_learner: bool,
     pub(crate) log: RaftLog<S>,
     pub(crate) trk: ProgressTracker,
+    pub(crate) pending_changes: PendingChanges,
+    /// The configuration as the application knows it, until it stores the leader's snapshot.
+    trk_before_snapshot: Option<ProgressTracker>,
     pub(crate) outbox: Outbox,
     pub(crate) read_states: Vec<ReadState>,
     read_only: ReadOnly,
@@ -99,6 +106,8 @@ impl<S: Storage> Raft<S> {
             is_learner: false,
             log: RaftLog::new(storage, config.max_committed_size_per_ready),
             trk: ProgressTracker::new(config.max_inflight_msgs, config.max_inflight_bytes),
+            pending_changes: PendingChanges::default(),
+            trk_before_snapshot: None,
             outbox: Outbox { id: config.id, ..Outbox::default() },
             read_states: Vec::new(),
             read_only: ReadOnly::new(config.read_only_option),
@@ -142,7 +151,9 @@ impl<S: Storage> Raft<S> {
             }
             Err(ConfigError::OutOfRange { id, name, index, low, high })
         };
-        if !hard_state.is_empty() {
+        // As in etcd, a cluster that starts from a snapshot of term 1 holds its first election in
+        // that term.
+        if !hard_state.is_empty() || last.term > 1 {
             // A crash can keep a snapshot or entries without the hard state that follows them. The
             // content of a snapshot is committed, and the member has not voted in the later term.
             //
@@ -159,9 +170,13 @@ impl<S: Storage> Raft<S> {
             self.vote = vote;
         }
         if self.config.applied > 0 {
-            check("applied", self.config.applied, self.log.applied, self.log.committed)?;
+            check("applied", self.config.applied, self.log.applied, last.index)?;
+            // The stored commit index may be lower, because it is not always fsynced.
+            self.log.commit_to(self.config.applied);
             self.log.applied_to(self.config.applied, 0);
         }
+        self.check_stored_config()?;
+        self.log.storage.retain_after(self.log.applied);
         self.become_follower(self.term, NONE);
         if self.logger.is_enabled(crate::Level::Info) {
             let voters = self.trk.config.voters.ids();
@@ -201,14 +216,22 @@ impl<S: Storage> Raft<S> {
         HardState { term: self.term, vote: self.vote, commit: self.log.committed }
     }
 
-    /// Queues a message in the current term.
+    /// Queues a message in the current term. Inlining removes the checks of its type, and a copy.
+    #[inline(always)]
     fn send(&mut self, m: Message) {
-        let event = if self.tracer.is_some() { TraceEventType::of_sent(m.msg_type) } else { None };
         let is_after_append = self.outbox.send(self.term, m);
-        let Some(event) = event else { return };
+        if self.tracer.is_some() {
+            self.trace_sent(is_after_append);
+        }
+    }
+
+    /// Traces the message that was queued last.
+    #[cold]
+    fn trace_sent(&mut self, is_after_append: bool) {
         let queue =
             if is_after_append { &self.outbox.msgs_after_append } else { &self.outbox.msgs };
         let Some(m) = queue.last() else { return };
+        let Some(event) = TraceEventType::of_sent(m.msg_type) else { return };
         let progress =
             if m.msg_type == MessageType::App { self.trk.progress.get(m.from) } else { None };
         let properties = match progress {
@@ -223,14 +246,15 @@ impl<S: Storage> Raft<S> {
 
     // ---- messages ----
 
-    /// Handles a message that `validate` has accepted.
-    pub(crate) fn step(&mut self, m: Message) -> Result<(), Error> {
-        self.trace_received(&m);
+    /// Handles a message that `validate` has accepted, and takes what it needs out of it. A message
+    /// is large, so moving it from function to function would cost more than handling it.
+    pub(crate) fn step(&mut self, m: &mut Message) -> Result<(), Error> {
+        self.trace_received(m);
         if m.term > self.term {
-            if self.should_ignore_vote_in_lease(&m) {
+            if self.should_ignore_vote_in_lease(m) {
                 return Ok(());
             }
-            self.follow_higher_term(&m);
+            self.follow_higher_term(m);
         } else if m.term != 0 && m.term < self.term {
             self.handle_lower_term(m);
             return Ok(());
@@ -255,7 +279,7 @@ impl<S: Storage> Raft<S> {
                 Ok(())
             }
             MessageType::Vote | MessageType::PreVote => {
-                self.handle_vote_request(&m);
+                self.handle_vote_request(m);
                 Ok(())
             }
             _ => match self.state {
@@ -294,7 +318,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    fn handle_lower_term(&mut self, m: Message) {
+    fn handle_lower_term(&mut self, m: &Message) {
         let id = self.config.id;
         match m.msg_type {
             // The sender is the leader of an old term. With `check_quorum` or `pre_vote` members
@@ -312,7 +336,7 @@ impl<S: Storage> Raft<S> {
             }
             // While pre-vote is being enabled one member at a time, two members could wait for each
             // other for ever if the one with the lower term got no response.
-            MessageType::PreVote => self.reject_vote(&m),
+            MessageType::PreVote => self.reject_vote(m),
             MessageType::StorageAppendResp => {
                 if m.index != 0 {
                     self.ignore_stable_entries(m.term);

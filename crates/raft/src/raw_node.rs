@@ -24,7 +24,7 @@ use crate::tracker::{Progress, ProgressMap};
 
 pub use ready::Ready;
 
-use ready::PendingAdvance;
+use ready::{PendingAdvance, SpareVectors};
 
 /// An initial member of a new cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,12 +59,17 @@ pub struct RawNode<S> {
     has_unacked_ready: bool,
     pending_advance: PendingAdvance,
     /// Empty vectors of the last `Ready`, kept for reuse.
-    spare_ready: Ready,
+    spare: SpareVectors,
 }
 
 impl<S: Storage> RawNode<S> {
-    /// Starts a member with the state in `storage`. For a new member, this is an empty storage or
-    /// one with a snapshot that contains just the configuration.
+    /// Starts a member with the state in `storage`. For a new member, this is an empty storage.
+    /// Instead of calling [`bootstrap`](Self::bootstrap), all initial members may start from a
+    /// snapshot that contains just the configuration. Later members then need a newer snapshot.
+    ///
+    /// # Errors
+    /// If `config` is invalid, or the stored configuration is not the one at the applied index; see
+    /// [`ConfigError`].
     pub fn new(config: Config, storage: S) -> Result<Self, ConfigError> {
         Self::start(config, storage, None)
     }
@@ -93,7 +98,7 @@ impl<S: Storage> RawNode<S> {
             async_storage_writes,
             has_unacked_ready: false,
             pending_advance: PendingAdvance::default(),
-            spare_ready: Ready::default(),
+            spare: SpareVectors::default(),
         })
     }
 
@@ -108,12 +113,14 @@ impl<S: Storage> RawNode<S> {
         if let Some(id) = peers.iter().map(|peer| peer.id).find(is_invalid_id) {
             return Err(BootstrapError::PeerId(id));
         }
-        if self.raft.log.storage.last_index() != 0 {
+        let is_peer = |id| peers.iter().any(|peer| peer.id == id);
+        if self.raft.log.last_index() != 0 || !self.progress().iter().all(|(id, _)| is_peer(id)) {
             return Err(BootstrapError::NonemptyStorage);
         }
         // Nothing is stored yet, so the first `Ready` must contain the hard state.
         self.prev_hard_state = HardState::default();
-        self.raft.become_follower(1, NONE);
+        // A member that has voted before it got any entries must keep its term.
+        self.raft.become_follower(self.raft.term().max(1), NONE);
         let change_of = |peer: &Peer| ConfChange {
             change_type: ConfChangeType::AddNode,
             node_id: peer.id,
@@ -131,8 +138,9 @@ impl<S: Storage> RawNode<S> {
         raft.log.commit_to(peers.len() as u64);
         // Apply the changes now, so that the member can campaign at once. Applying the entries
         // later changes nothing.
+        raft.pending_changes.initial_index = peers.len() as u64;
         for peer in peers {
-            let result = raft.apply_conf_change(&change_of(peer).to_v2());
+            let result = raft.change_config(&change_of(peer).to_v2());
             assert!(result.is_ok(), "one more voter is always possible: {result:?}");
         }
         Ok(())
@@ -164,19 +172,18 @@ impl<S: Storage> RawNode<S> {
     /// Proposes an entry: thesis §3.5. A leader appends it, and a follower forwards it to its
     /// leader without learning the result. The proposal is committed when it appears in
     /// [`Ready::committed_entries`]. It may be lost before that, so give it an ID and retry after a
-    /// while.
+    /// while. A leader sends the entries of all calls since the last [`Ready`] together.
     ///
     /// # Errors
     /// [`Error::ProposalDropped`] if there is no leader, during a leadership transfer, on a leader
     /// that was removed from the configuration, on a follower that must not forward, and if too
     /// much is uncommitted.
     pub fn propose(&mut self, data: Bytes) -> Result<(), Error> {
-        let entries = vec![Entry { data, ..Entry::default() }];
-        // the usual case avoids building a message, which is ten times as large as an entry
+        let entry = Entry { data, ..Entry::default() };
         if self.raft.is_leader() {
-            return self.raft.handle_proposal(entries);
+            return self.raft.append_proposal(entry);
         }
-        self.propose_entries(entries)
+        self.propose_entries(vec![entry])
     }
 
     /// Proposes several entries, which are appended together or dropped together. Only their type
@@ -229,15 +236,20 @@ impl<S: Storage> RawNode<S> {
         })
     }
 
-    /// Applies a committed configuration change. The application must call this for each such entry
-    /// when it applies the entry, unless it rejects the change; [`Entry::decode_conf_change`]
-    /// returns it. Returns the configuration to store with the next snapshot. If the change adds a
-    /// member, [take that snapshot now](crate#adding-a-member-after-a-compaction).
+    /// Applies a committed configuration change. The application must call this once for each such
+    /// entry, in the order of the log; [`Entry::decode_conf_change`] returns it. Until then, this
+    /// member appends no further change as a leader, and does not campaign if its log has one.
+    /// Returns the configuration to store with the next snapshot. A new member
+    /// [may need that snapshot now](crate#adding-a-member-after-a-compaction).
     ///
-    /// The error `Superseded` can occur with `async_storage_writes` and may be ignored. Any other
-    /// error means that the change is impossible and has no effect. The leader rejects only some
-    /// impossible changes when they are proposed: it does not check, for example, that a voter
-    /// remains.
+    /// To reject the change, which all members must do alike, pass one that names no member:
+    /// `ConfChange::default().to_v2()`.
+    ///
+    /// # Errors
+    /// [`ConfChangeError::Superseded`] may be ignored. `NotPending` is a mistake of the
+    /// application. Any other error means that the change is impossible and has no effect. The
+    /// leader rejects only some impossible changes when they are proposed: it does not check, for
+    /// example, that a voter remains.
     pub fn apply_conf_change(
         &mut self,
         change: &ConfChangeV2,
@@ -251,9 +263,10 @@ impl<S: Storage> RawNode<S> {
     /// # Errors
     /// See [`Error`]. A rejected message changes neither the log nor the commit index nor the
     /// configuration. After [`Error::LogLost`] the member must not continue.
-    pub fn step(&mut self, m: Message) -> Result<(), Error> {
+    #[inline]
+    pub fn step(&mut self, mut m: Message) -> Result<(), Error> {
         self.raft.validate(&m)?;
-        self.raft.step(m)
+        self.raft.step(&mut m)
     }
 
     /// Handles one of the `responses` of a storage message that is addressed to this member. Call
@@ -265,17 +278,17 @@ impl<S: Storage> RawNode<S> {
     ///
     /// # Panics
     /// If the message is not a response.
-    pub fn step_local(&mut self, m: Message) -> Result<(), Error> {
+    pub fn step_local(&mut self, mut m: Message) -> Result<(), Error> {
         assert!(m.msg_type.is_response(), "{} is not a response from a storage thread", m.msg_type);
         // This is a vote or an acknowledgement of this member, which was removed in the meantime.
         if !is_local_target(m.from) && !self.raft.trk.progress.contains(m.from) {
             return Err(Error::StepPeerNotFound);
         }
-        self.raft.step(m)
+        self.raft.step(&mut m)
     }
 
-    fn step_internal(&mut self, m: Message) -> Result<(), Error> {
-        self.raft.step(m)
+    fn step_internal(&mut self, mut m: Message) -> Result<(), Error> {
+        self.raft.step(&mut m)
     }
 
     /// Reports that a message to `id` could not be sent. The leader then sends that member one
@@ -385,10 +398,10 @@ impl<S: Storage> RawNode<S> {
         self.raft.trk.progress.iter().for_each(|(id, progress)| visit(id, progress));
     }
 
-    /// On a leader, returns the members that cannot catch up because the last snapshot sent to them
-    /// does not list them; see [the remedy](crate#adding-a-member-after-a-compaction). A member
-    /// leaves the list when it is sent a snapshot that lists it, catches up or is removed. The list
-    /// is empty on other members.
+    /// On a leader, returns the members that may not catch up with the storage's snapshot, because
+    /// it does not list them, is older than the compacted entries or is missing; see [the
+    /// remedy](crate#adding-a-member-after-a-compaction). A member leaves the list when it is sent
+    /// a newer snapshot, catches up or is removed. The list is empty on other members.
     pub fn members_needing_newer_snapshot(&self) -> Vec<u64> {
         self.raft.members_needing_newer_snapshot()
     }

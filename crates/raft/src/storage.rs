@@ -1,8 +1,9 @@
 //! The interface through which Raft reads the stable part of the log, and an implementation in
 //! memory.
 
-use std::collections::VecDeque;
+use std::collections::{VecDeque, vec_deque};
 
+use crate::config::NO_LIMIT;
 use crate::entry_id::EntryId;
 use crate::pb::{ConfState, Entry, HardState, Snapshot};
 
@@ -18,6 +19,12 @@ pub enum StorageError {
     /// The storage already has a snapshot that is as new or newer.
     #[error("requested index is older than the existing snapshot")]
     SnapOutOfDate,
+    /// Raft has not passed the entry at this index to the application yet.
+    #[error("requested index is not applied yet")]
+    NotApplied,
+    /// A snapshot was requested without a configuration, although that may have changed.
+    #[error("the config has changed since the last snapshot; pass the result of apply_conf_change")]
+    ConfStateMissing,
     /// A snapshot is still being created; Raft retries later.
     #[error("snapshot is temporarily unavailable")]
     SnapshotTemporarilyUnavailable,
@@ -34,6 +41,18 @@ pub trait Storage {
     /// Returns the hard state and the configuration saved before the last stop, or defaults at the
     /// first startup. Called once, at startup.
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError>;
+
+    /// Returns the index at which the configuration of [`initial_state`](Self::initial_state) was
+    /// current, or `None` if the storage always saves it together with the applied index. Called
+    /// once, at startup. By default, a configuration that equals the snapshot's has its index.
+    fn conf_state_index(&self) -> Option<u64> {
+        if self.last_index() == 0 {
+            return Some(0);
+        }
+        let (_, conf_state) = self.initial_state().ok()?;
+        let metadata = self.snapshot().ok()?.metadata;
+        metadata.conf_state.is_equivalent(&conf_state).then_some(metadata.index)
+    }
 
     /// Returns the entries of `[lo, hi)` from `lo` on: as many as fit into `max_size` encoded
     /// bytes, but at least one.
@@ -52,8 +71,8 @@ pub trait Storage {
     /// Returns the index of the last entry, or the snapshot's if the log is empty.
     fn last_index(&self) -> u64;
 
-    /// Returns the newest snapshot, or the error `SnapshotTemporarilyUnavailable`. A member
-    /// [refuses a snapshot](crate#adding-a-member-after-a-compaction) from before it was added.
+    /// Returns the newest snapshot, or the error `SnapshotTemporarilyUnavailable`. Some members
+    /// [refuse a snapshot](crate#adding-a-member-after-a-compaction) from before they were added.
     fn snapshot(&self) -> Result<Snapshot, StorageError>;
 
     /// Whether [`Storage::entries`] can return the entry at `index` now. A storage may keep applied
@@ -63,20 +82,26 @@ pub trait Storage {
     fn is_loaded(&self, _index: u64) -> bool {
         true
     }
+
+    /// Raft calls this when it has passed the entries up to `index` to the application. It still
+    /// needs the later ones, so the storage should refuse to compact them.
+    fn retain_after(&mut self, _index: u64) {}
 }
 
-/// Returns the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least
-/// one entry.
-pub(crate) fn limit_size<'a>(
-    entries: impl Iterator<Item = &'a Entry>,
-    max_size: u64,
-) -> impl Iterator<Item = &'a Entry> {
-    let mut size = 0u64;
-    let mut is_first = true;
-    entries.take_while(move |entry| {
-        size = size.saturating_add(entry.encoded_len() as u64);
-        std::mem::take(&mut is_first) || size <= max_size
-    })
+/// Clones the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least one
+/// entry.
+#[inline]
+pub(crate) fn limit_size(entries: vec_deque::Iter<'_, Entry>, max_size: u64) -> Vec<Entry> {
+    let mut count = entries.len();
+    if count > 1 && max_size != NO_LIMIT {
+        let mut size = 0u64;
+        let excess = entries.clone().position(|entry| {
+            size = size.saturating_add(entry.encoded_len() as u64);
+            size > max_size
+        });
+        count = excess.unwrap_or(count).max(1);
+    }
+    entries.take(count).cloned().collect()
 }
 
 /// A [`Storage`] in memory. etcd uses one as a cache of its write-ahead log.
@@ -88,6 +113,8 @@ pub struct MemoryStorage {
     dummy_entry: EntryId,
     /// Invariant: `entries[i].index == dummy_entry.index + 1 + i`.
     entries: VecDeque<Entry>,
+    /// The last index that the application can have applied; see [`Storage::retain_after`].
+    applied_max: u64,
 }
 
 impl Default for MemoryStorage {
@@ -104,6 +131,7 @@ impl MemoryStorage {
             snapshot: Snapshot::default(),
             dummy_entry: EntryId::default(),
             entries: VecDeque::new(),
+            applied_max: u64::MAX,
         }
     }
 
@@ -126,12 +154,12 @@ impl MemoryStorage {
         Ok(())
     }
 
-    /// Creates a snapshot at `index`, which must be in the log. `conf_state` is the last result of
-    /// `apply_conf_change`, or `None` if the configuration has not changed since the last snapshot.
-    /// The error is `SnapOutOfDate` unless `index` is after the current snapshot's.
+    /// Creates a snapshot at the applied entry `index`. `conf_state` is the last result of
+    /// `apply_conf_change`, or `None` if there is no such entry since the last snapshot.
     ///
-    /// # Panics
-    /// If `index` is after the last entry.
+    /// # Errors
+    /// `SnapOutOfDate` unless `index` is after the current snapshot's, `ConfStateMissing` for a
+    /// wrong `None`, and those of [`compact`](Self::compact).
     pub fn create_snapshot(
         &mut self,
         index: u64,
@@ -141,9 +169,11 @@ impl MemoryStorage {
         if index <= self.snapshot.metadata.index {
             return Err(StorageError::SnapOutOfDate);
         }
-        let last = self.last_index();
-        assert!(index <= last, "snapshot {index} is out of bound lastindex({last})");
-        self.snapshot.metadata.term = self.term(index)?;
+        let term = self.applied_term(index)?;
+        if conf_state.is_none() && self.may_change_config(index) {
+            return Err(StorageError::ConfStateMissing);
+        }
+        self.snapshot.metadata.term = term;
         self.snapshot.metadata.index = index;
         if let Some(conf_state) = conf_state {
             self.snapshot.metadata.conf_state = conf_state;
@@ -152,18 +182,31 @@ impl MemoryStorage {
         Ok(&self.snapshot)
     }
 
-    /// Discards the entries up to and including `index`, which must be applied. The error is
-    /// `Compacted` if they are already gone.
+    /// Whether an entry after the snapshot and up to `index` may be a configuration change.
+    fn may_change_config(&self, index: u64) -> bool {
+        let compacted = self.dummy_entry.index;
+        let Some(start) = self.snapshot.metadata.index.checked_sub(compacted) else { return true };
+        let mut entries = self.entries.range(start as usize..(index - compacted) as usize);
+        entries.any(|entry| entry.entry_type.is_conf_change())
+    }
+
+    /// Returns the term of an entry that the application has applied.
+    fn applied_term(&self, index: u64) -> Result<u64, StorageError> {
+        let term = self.term(index)?;
+        if index > self.applied_max { Err(StorageError::NotApplied) } else { Ok(term) }
+    }
+
+    /// Discards the entries up to and including `index`. A follower that needs them waits until
+    /// there is a snapshot that covers them.
     ///
-    /// # Panics
-    /// If `index` is after the last entry.
+    /// # Errors
+    /// `Compacted` if they are already gone, `Unavailable` if `index` is after the last entry, and
+    /// `NotApplied` if Raft has yet to pass that entry to the application.
     pub fn compact(&mut self, index: u64) -> Result<(), StorageError> {
         if index <= self.dummy_entry.index {
             return Err(StorageError::Compacted);
         }
-        let last = self.last_index();
-        assert!(index <= last, "compact {index} is out of bound lastindex({last})");
-        let term = self.term(index)?;
+        let term = self.applied_term(index)?;
         self.entries.drain(..(index - self.dummy_entry.index) as usize);
         self.dummy_entry = EntryId { term, index };
         Ok(())
@@ -172,16 +215,33 @@ impl MemoryStorage {
     /// Appends consecutive entries. They replace stored entries with the same or a higher index;
     /// those that are already compacted are skipped. Panics if there is a gap between the last
     /// stored entry and the first new one.
+    #[inline]
     pub fn append(&mut self, entries: &[Entry]) {
+        if let Some(skipped) = self.truncate_for(entries) {
+            self.entries.extend(entries[skipped..].iter().cloned());
+        }
+    }
+
+    /// Like [`append`](Self::append), but moves the entries out of the vector, which is cheaper.
+    #[inline]
+    pub fn append_from(&mut self, entries: &mut Vec<Entry>) {
+        if let Some(skipped) = self.truncate_for(entries) {
+            self.entries.extend(entries.drain(skipped..));
+        }
+        entries.clear();
+    }
+
+    /// Removes the stored entries that `entries` replace. Returns how many of the latter are
+    /// compacted already, or `None` if there is nothing to append.
+    #[inline]
+    fn truncate_for(&mut self, entries: &[Entry]) -> Option<usize> {
         let first = self.first_index();
-        let skip = entries.iter().take_while(|entry| entry.index < first).count();
-        let entries = &entries[skip..];
-        let Some(head) = entries.first() else { return };
+        let skipped = entries.iter().position(|entry| entry.index >= first)?;
         let last = self.last_index();
-        let first_new = head.index;
+        let first_new = entries[skipped].index;
         assert!(first_new <= last + 1, "missing log entry [last: {last}, append at: {first_new}]");
         self.entries.truncate((first_new - first) as usize);
-        self.entries.extend(entries.iter().cloned());
+        Some(skipped)
     }
 }
 
@@ -190,6 +250,7 @@ impl Storage for MemoryStorage {
         Ok((self.hard_state, self.snapshot.metadata.conf_state.clone()))
     }
 
+    #[inline]
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {
         let first = self.first_index();
         let last = self.last_index();
@@ -200,9 +261,10 @@ impl Storage for MemoryStorage {
             return Err(StorageError::Unavailable);
         }
         let range = self.entries.range((lo - first) as usize..(hi - first) as usize);
-        Ok(limit_size(range, max_size).cloned().collect())
+        Ok(limit_size(range, max_size))
     }
 
+    #[inline]
     fn term(&self, index: u64) -> Result<u64, StorageError> {
         let dummy = self.dummy_entry;
         if index == dummy.index {
@@ -212,15 +274,21 @@ impl Storage for MemoryStorage {
         self.entries.get(pos as usize).map(|entry| entry.term).ok_or(StorageError::Unavailable)
     }
 
+    #[inline]
     fn first_index(&self) -> u64 {
         self.dummy_entry.index + 1
     }
 
+    #[inline]
     fn last_index(&self) -> u64 {
         self.dummy_entry.index + self.entries.len() as u64
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
         Ok(self.snapshot.clone())
+    }
+
+    fn retain_after(&mut self, index: u64) {
+        self.applied_max = index;
     }
 }

@@ -88,11 +88,6 @@ impl ProgressTracker {
         }
     }
 
-    /// Whether there is exactly one voter.
-    pub const fn is_singleton(&self) -> bool {
-        self.config.voters.incoming.len() == 1 && !self.config.voters.is_joint()
-    }
-
     /// Returns the highest index that a quorum is known to have in its logs.
     pub fn committed(&self) -> u64 {
         self.config

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cobra::goflag::UsageError;
+use platform::OsDisk;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 use transport::{
@@ -89,7 +90,9 @@ fn run(options: &Options) -> Result<StopReason, String> {
         format!("no member {} among the {} of -cluster", options.id, options.cluster.len())
     })?;
     let peer_listener = listen_for_peers(url)?;
-    let recovered = files::open(options.id).map_err(|e| e.to_string())?;
+    let dir = std::env::current_dir().map_err(|e| format!("the working directory: {e}"))?;
+    let recovered = files::open(OsDisk, &dir, options.id, wal::Options::default());
+    let recovered = recovered.map_err(|e| e.to_string())?;
 
     let (proposer, proposals) = mpsc::channel(PROPOSALS_MAX);
     let (event_sender, events) = mpsc::channel(EVENTS_MAX);
@@ -157,7 +160,10 @@ fn runtime() -> Result<Runtime, String> {
 }
 
 /// Runs the member on a thread of its own. The receiver gets the reason why it stopped.
-fn start(member: Member, inbox: Inbox) -> Result<oneshot::Receiver<StopReason>, String> {
+fn start(
+    member: Member<OsDisk, Transport>,
+    inbox: Inbox,
+) -> Result<oneshot::Receiver<StopReason>, String> {
     let (sender, stop_reason) = oneshot::channel();
     let runtime = runtime()?;
     spawn("raft", move || {

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use platform::Disk;
 use raft::{
-    ConfChange, ConfChangeType, ConfChangeV2, ConfState, Config, Entry, MemoryStorage, MessageType,
-    Peer, RawNode, Snapshot, Storage,
+    ConfChange, ConfChangeType, ConfChangeV2, ConfState, Config, Entry, MemoryStorage, Message,
+    MessageType, Peer, RawNode, Snapshot, Storage,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Duration, MissedTickBehavior, interval};
@@ -16,7 +17,6 @@ use crate::files::{Files, RecoveredState};
 use crate::log;
 use crate::store::Store;
 
-/// Number of entries between two snapshots.
 const SNAPSHOT_COUNT: u64 = 10_000;
 /// Number of entries before a snapshot that stay in memory, for members that are slightly behind.
 const CATCH_UP_ENTRIES: u64 = 10_000;
@@ -62,32 +62,57 @@ pub(crate) struct Inbox {
     pub(crate) events: mpsc::Receiver<Event>,
 }
 
-pub(crate) struct Member {
+/// The other members. The tests replace the [`Transport`] by a list of messages.
+pub(crate) trait Peers {
+    fn send(&self, messages: Vec<Message>);
+    fn add(&self, id: u64, url: String);
+    fn remove(&self, id: u64);
+}
+
+impl Peers for Transport {
+    fn send(&self, messages: Vec<Message>) {
+        Self::send(self, messages);
+    }
+
+    fn add(&self, id: u64, url: String) {
+        if let Err(err) = self.add_peer(id, &[url]) {
+            log(&format!("member {id} cannot be reached ({err})"));
+        }
+    }
+
+    fn remove(&self, id: u64) {
+        self.remove_peer(id);
+    }
+}
+
+pub(crate) struct Member<D: Disk, P> {
     id: u64,
     node: RawNode<MemoryStorage>,
-    files: Files,
-    transport: Arc<Transport>,
+    files: Files<D>,
+    peers: Arc<P>,
     store: Arc<Store>,
     conf_state: ConfState,
     /// Index of the last snapshot; `applied_index` is the index of the last entry in the store.
     snapshot_index: u64,
     applied_index: u64,
+    /// Number of entries between two snapshots.
+    snapshot_count: u64,
     /// Number of membership changes proposed so far, used as their IDs.
     conf_change_count: u64,
 }
 
-impl Member {
+impl<D: Disk, P: Peers> Member<D, P> {
     /// Creates a member from the content of its files. `initial_members` is the size of a new
     /// cluster, or `None` to join an existing one.
     pub(crate) fn new(
         id: u64,
         seed: u64,
         initial_members: Option<u64>,
-        recovered: RecoveredState,
-        transport: Arc<Transport>,
+        recovered: RecoveredState<D>,
+        peers: Arc<P>,
         store: Arc<Store>,
     ) -> Result<Self, StopReason> {
-        let RecoveredState { files, storage, has_old_wal } = recovered;
+        let RecoveredState { files, storage } = recovered;
         let Snapshot { data, metadata } = storage.snapshot()?;
         if metadata.index > 0 {
             log(&format!(
@@ -103,7 +128,12 @@ impl Member {
             ..Config::new(id)
         };
         let mut node = RawNode::new(config, storage)?;
-        if let (false, Some(initial_members)) = (has_old_wal, initial_members) {
+        // The log decides, not the directory: a crash may have left a WAL without entries.
+        //
+        // DIFF(etcd): etcd's raftexample then never bootstraps.
+        if let Some(initial_members) = initial_members
+            && node.storage().last_index() == 0
+        {
             let peers: Vec<Peer> =
                 (1..=initial_members).map(|id| Peer { id, ..Peer::default() }).collect();
             node.bootstrap(&peers)?;
@@ -112,11 +142,12 @@ impl Member {
             id,
             node,
             files,
-            transport,
+            peers,
             store,
             conf_state: metadata.conf_state,
             snapshot_index: metadata.index,
             applied_index: metadata.index,
+            snapshot_count: SNAPSHOT_COUNT,
             conf_change_count: 0,
         })
     }
@@ -200,7 +231,9 @@ impl Member {
                 self.files.save_snapshot(snapshot)?;
             }
             let hard_state = ready.hard_state.unwrap_or_default();
-            self.files.wal.save(&hard_state, &ready.entries, ready.must_sync)?;
+            // A restart ignores a snapshot until the stored commit index has reached it.
+            let must_sync = ready.must_sync || ready.snapshot.is_some();
+            self.files.wal.save(&hard_state, &ready.entries, must_sync)?;
             if let Some(snapshot) = &ready.snapshot {
                 self.node.storage_mut().apply_snapshot(snapshot.clone())?;
                 self.apply_snapshot(snapshot)?;
@@ -220,7 +253,7 @@ impl Member {
                     snapshot.metadata.conf_state = self.conf_state.clone();
                 }
             }
-            self.transport.send(messages);
+            self.peers.send(messages);
             for entry in &ready.committed_entries {
                 self.apply_entry(entry)?;
             }
@@ -251,7 +284,11 @@ impl Member {
                 }
             }
             Ok(Some(change)) => self.apply_conf_change(&change, &change.context)?,
-            Err(err) => log(&format!("could not decode a change of members ({err})")),
+            Err(err) => {
+                log(&format!("could not decode a change of members ({err})"));
+                // Raft waits for the outcome of each change. This one names no member.
+                self.apply_conf_change(&ConfChange::default().to_v2(), &[])?;
+            }
         }
         self.applied_index = entry.index;
         Ok(())
@@ -271,12 +308,9 @@ impl Member {
             let id = single_change.node_id;
             match single_change.change_type {
                 ConfChangeType::RemoveNode if id == self.id => return Err(StopReason::Removed),
-                ConfChangeType::RemoveNode => self.transport.remove_peer(id),
+                ConfChangeType::RemoveNode => self.peers.remove(id),
                 ConfChangeType::AddNode if !url.is_empty() => {
-                    let url = String::from_utf8_lossy(url).into_owned();
-                    if let Err(err) = self.transport.add_peer(id, &[url]) {
-                        log(&format!("member {id} cannot be reached ({err})"));
-                    }
+                    self.peers.add(id, String::from_utf8_lossy(url).into_owned());
                 }
                 _ => {}
             }
@@ -285,7 +319,7 @@ impl Member {
     }
 
     fn maybe_trigger_snapshot(&mut self) -> Result<(), StopReason> {
-        if self.applied_index - self.snapshot_index <= SNAPSHOT_COUNT {
+        if self.applied_index - self.snapshot_index <= self.snapshot_count {
             return Ok(());
         }
         log(&format!(
@@ -305,3 +339,6 @@ impl Member {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,6 +8,8 @@ use std::collections::VecDeque;
 
 use raft::Entry;
 
+use crate::BudgetUse;
+
 /// The backlog is full beyond this many times [`Options::log_bytes`](crate::Options::log_bytes).
 /// Apply takes a snapshot after `log_bytes` bytes, so a backlog that is committed and written is
 /// never full.
@@ -182,6 +184,21 @@ impl Backlog {
     /// Releases a deferred proposal.
     pub(crate) fn release(&mut self, bytes: usize) {
         self.deferred_bytes -= size_of::<Entry>() + bytes;
+    }
+
+    /// The entries after the last snapshot, and the deferred proposals.
+    pub(crate) fn budgets(&self) -> [BudgetUse; 2] {
+        let logged_bytes =
+            self.cumulative_bytes[self.position(u64::MAX)] - self.cumulative_bytes[0];
+        let budget = |name, used, factor| BudgetUse {
+            name,
+            used,
+            limit: self.log_bytes.saturating_mul(factor),
+        };
+        [
+            budget("backlog", logged_bytes as usize + self.admitted_bytes, BACKLOG_FACTOR),
+            budget("throttled_writes", self.deferred_bytes, DEFERRED_FACTOR),
+        ]
     }
 
     /// Whether any proposals are deferred.

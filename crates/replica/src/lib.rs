@@ -60,8 +60,8 @@ pub use message::{
     Proposal, ReadDelay,
 };
 pub use replica::{
-    Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
-    UNAPPLIED_MAX,
+    Boot, BootError, BudgetUse, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter,
+    Replica, UNAPPLIED_MAX,
 };
 pub use retention::{Purged, Retention};
 pub use term_start::{TermStart, term_checksum};

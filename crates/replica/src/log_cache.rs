@@ -73,6 +73,11 @@ impl LogCache {
         }
     }
 
+    /// The bytes of the committed entries in memory, including those that wait for apply.
+    pub(crate) fn committed_bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn hard_state(&self) -> HardState {
         self.hard_state
     }
@@ -223,6 +228,11 @@ impl LogCache {
 impl Storage for LogCache {
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError> {
         Ok((self.hard_state, self.snapshot.metadata.conf_state.clone()))
+    }
+
+    /// The configuration is read from the backend, which commits it with the applied index.
+    fn conf_state_index(&self) -> Option<u64> {
+        None
     }
 
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {

@@ -7,6 +7,7 @@ mod identity;
 mod leadership;
 mod leases;
 mod log;
+mod memory;
 mod placement;
 mod promoter;
 mod proposals;
@@ -45,6 +46,7 @@ use placement::Placement;
 use proposals::reject;
 use transfer_rules::{Backoffs, Reason};
 
+pub use memory::BudgetUse;
 pub use promoter::Promoter;
 pub use proposals::HELD_PROPOSALS_MAX;
 pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};

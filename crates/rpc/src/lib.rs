@@ -96,5 +96,5 @@ pub use reactor::Reactor;
 pub use service::cluster::may_promote;
 pub use settings::{
     SettingChange, SettingValue, SettingsAction, SettingsCall, SettingsRefusal, SettingsReply,
-    SettingsRights,
+    SettingsRights, SharedSetting, StartError,
 };

@@ -2,6 +2,7 @@
 //! and the queues to and from its threads.
 
 pub(crate) mod authenticator;
+pub(crate) mod backup_reports;
 pub(crate) mod debug_endpoints;
 pub(crate) mod id;
 pub(crate) mod inbox;

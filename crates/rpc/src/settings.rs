@@ -109,6 +109,8 @@ pub enum SettingsAction {
     Set(BTreeMap<String, String>),
     /// Read the configuration file again.
     Reload,
+    /// Report what `etcdctl doctor` needs to know about the settings. Nothing changes.
+    Review,
 }
 
 /// The response to a [`SettingsCall`], which is sent as JSON.
@@ -121,6 +123,15 @@ pub enum SettingsReply {
         settings: Vec<SettingValue>,
         /// The names of all others.
         need_restart: Vec<&'static str>,
+    },
+    /// The response to [`SettingsAction::Review`].
+    Review {
+        /// The settings that are normally the same on all members.
+        shared: Vec<SharedSetting>,
+        /// What would keep the member from serving after a restart.
+        start_errors: Vec<StartError>,
+        /// The settings that would have another value after a restart.
+        changed_by_restart: Vec<&'static str>,
     },
     /// The response to a change.
     Changed {
@@ -145,6 +156,26 @@ pub struct SettingValue {
     pub name: &'static str,
     /// The value, as it is written on a command line.
     pub value: String,
+}
+
+/// A setting that is normally the same on all members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SharedSetting {
+    /// The name of the flag, without its dashes.
+    pub name: &'static str,
+    /// The value, in one spelling for all that mean the same. It has no path and no secret.
+    pub value: String,
+    /// Whether a difference weakens the cluster, or makes answers depend on the member.
+    pub must_agree: bool,
+}
+
+/// Something that would keep the member from serving after a restart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct StartError {
+    /// What is wrong.
+    pub message: String,
+    /// What to change, unless the message says it.
+    pub advice: Option<String>,
 }
 
 /// A setting that was changed.

@@ -12,7 +12,7 @@ pub(crate) use advice::disk_full;
 /// The exit code of a Go program that panicked.
 const EXIT_PANIC: u8 = 2;
 
-/// Why a member could not start. The messages go into the log line `discovery failed`.
+/// Why a member could not start. The messages go into the log line `failed to start`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LaunchError {

@@ -70,6 +70,8 @@ pub mod settings {
     pub use ::settings::ExtraSettings;
 
     pub use crate::config::reconfigure::Reconfigurer;
+    #[doc(hidden)]
+    pub use crate::peers::reconnect::Reconnection;
 }
 
 /// The process log: lines with zap's keys, as etcd writes them. Times are in the time zone of `TZ`,

@@ -18,6 +18,7 @@ use crate::config::options;
 use crate::config::reconfigure::{Reconfigurer, StartupPipes};
 use crate::config::security::Security;
 use crate::config::version_pin::VersionPin;
+use crate::peers::reconnect::Reconnection;
 use crate::ports::{Acceptors, Ports};
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
@@ -28,6 +29,7 @@ use crate::start::announce;
 use crate::start::failure::StartFailure;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
+use crate::storage::free_space;
 use crate::threads::access_log::AccessLogWriter;
 use crate::threads::certificate_check::CertificateCheck;
 use crate::threads::{self, Reporters, Threads};
@@ -130,9 +132,7 @@ impl Member {
         let apply_settings = options::apply_settings(&config, &options.extra_settings)?;
         Config::check_standby(&options.extra_settings)?;
         // DIFF(etcd): etcd starts without data there.
-        if let Some(outer) = config.files().enclosing() {
-            return Err(LaunchError::NestedDataDir { dir: config.data_dir(), outer }.into());
-        }
+        config.check_nesting()?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let startup_pipes = StartupPipes::find(&config);
@@ -242,6 +242,7 @@ impl Member {
             heal_record,
         );
         version_pin.register_metric(&shared.metrics);
+        free_space::register_metric(config, &shared.metrics);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;
@@ -310,6 +311,13 @@ impl Member {
     #[must_use]
     pub fn reconfigurer(&self) -> Reconfigurer {
         self.reconfigurer.clone()
+    }
+
+    /// A handle that tries new connections to this member's peers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reconnection(&self) -> Reconnection {
+        Reconnection(Arc::clone(&self.state))
     }
 
     /// Asks a member without a leader to campaign now. A busy one ignores that.

@@ -9,6 +9,7 @@ pub(crate) mod members;
 pub(crate) mod origin_check;
 pub(crate) mod promotion;
 mod promotion_log;
+pub(crate) mod reconnect;
 pub(crate) mod requests;
 pub(crate) mod snapshot;
 

@@ -7,6 +7,7 @@ pub(crate) mod defrag;
 pub(crate) mod disk_guard;
 #[cfg(feature = "failpoints")]
 mod failpoint_disk;
+pub(crate) mod free_space;
 pub(crate) mod index_cache;
 pub(crate) mod memory_lock;
 pub(crate) mod metered_disk;

@@ -27,8 +27,6 @@ use crate::FileSection::{ClientTls, Discovery, DiscoveryLogin, DiscoveryTls, Pee
 use crate::declare::declare;
 use crate::types::{Bool, Duration, Int, List, Names, Optional, Seconds, Text, Uint, Uint32, Urls};
 
-const NO_PROFILES: &str =
-    "this server has no Go runtime whose profiles could be served under /debug/pprof";
 const ONE_FREELIST: &str =
     "this server has one kind of free list, and the file is the same with both of bbolt's";
 
@@ -437,14 +435,14 @@ declare! {
     }
 
     "Profiling and Monitoring" {
-        /// Enable runtime profiling data via HTTP server.
-        ENABLE_PPROF: Bool = flag("enable-pprof", "false") => nowhere(NO_PROFILES);
+        /// Serve CPU profiles at /debug/pprof/profile, to clients without a login too.
+        ENABLE_PPROF: Bool = flag("enable-pprof", "false") => program(pprof);
 
         /// Track hot keys, prefixes and clients, and the slowest requests, for /debug/busy.
         ENABLE_HOT_SPOTS: Bool = flag("enable-hot-spots", "true").not_in_etcd() => config(enable_hot_spots);
 
-        /// Serve the /debug/busy, /debug/settings and /debug/self-heal HTTP endpoints to clients
-        /// that can access all keys on the same port.
+        /// Serve the /debug/backup, /debug/busy, /debug/settings and /debug/self-heal HTTP
+        /// endpoints to clients that can access all keys on the same port.
         ENABLE_DEBUG_PAGES: Bool = flag("enable-debug-pages", "true").critical().not_in_etcd()
             => program(debug_pages);
 

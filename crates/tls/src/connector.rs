@@ -130,7 +130,8 @@ impl Connector {
 
     /// When the client's own certificates and those of its CA bundle expire. Files that have
     /// changed are reloaded.
-    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+    #[must_use]
+    pub fn expiries(&self) -> Vec<Expiry> {
         let inner = self.inner();
         let mut expiries = inner.identity.as_deref().map(Identity::expiries).unwrap_or_default();
         if let Trust::Bundle(bundle) = &inner.trust {

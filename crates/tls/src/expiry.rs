@@ -34,6 +34,8 @@ pub struct Expiry {
     pub common_name: String,
     /// Its last valid second, since the Unix epoch.
     pub not_after: i64,
+    /// Its first valid second, since the Unix epoch.
+    pub not_before: i64,
 }
 
 impl Expiry {
@@ -98,6 +100,7 @@ pub(crate) fn of_file(
         kind: kind(position),
         common_name: certificate.common_name().to_owned(),
         not_after: certificate.validity().not_after,
+        not_before: certificate.validity().not_before,
     };
     let mut expiries: Vec<Expiry> = (1..)
         .zip(certificates)

@@ -22,7 +22,11 @@ pub(crate) type Contents = Arc<Vec<u8>>;
 /// The contents of the pipes and devices that were read, since a second read would find nothing or
 /// wait forever. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct PipeCache(Arc<Mutex<Vec<Pipe>>>);
+pub(crate) struct PipeCache {
+    read: Arc<Mutex<Vec<Pipe>>>,
+    /// Whether other pipes are left unread, so that they are rejected as files.
+    is_closed: bool,
+}
 
 struct Pipe {
     path: PathBuf,
@@ -59,11 +63,12 @@ impl PipeCache {
             // A named pipe may have been removed after it was read.
             Err(_) => None,
         };
-        let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pipes = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let by_path = pipes.iter().find(|pipe| pipe.path == path);
         let is_same = |pipe: &&Pipe| pipe.id.is_some() && Some(pipe.id) == id;
         let contents = match by_path.or_else(|| pipes.iter().find(is_same)) {
             Some(pipe) => pipe.contents.clone(),
+            None if self.is_closed => return None,
             None => {
                 let id = id?;
                 let contents = match File::open(path).and_then(|file| read_up_to(file, bytes_max)) {
@@ -86,11 +91,18 @@ impl Options {
         self.pipes = other.pipes.clone();
     }
 
+    /// Like [`Options::share_pipes_with`], but a pipe that `other` has not read is an error. So
+    /// loading these options never waits for a writer.
+    #[doc(hidden)]
+    pub fn reuse_pipes_of(&mut self, other: &Self) {
+        self.pipes = PipeCache { is_closed: true, ..other.pipes.clone() };
+    }
+
     /// The paths and contents of the pipes and devices that were read, for an application that
     /// restarts itself. The contents may be keys.
     #[must_use]
     pub fn piped_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
-        let pipes = self.pipes.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let pipes = self.pipes.read.lock().unwrap_or_else(PoisonError::into_inner);
         let file = |pipe: &Pipe| Some((pipe.path.clone(), pipe.contents.as_ref()?.to_vec()));
         pipes.iter().filter_map(file).collect()
     }
@@ -99,7 +111,7 @@ impl Options {
     /// again.
     pub fn add_piped_file(&mut self, path: PathBuf, contents: Vec<u8>) {
         let id = fs::metadata(&path).ok().and_then(|file| Inode::of(&file)).map(|inode| inode.id);
-        let mut pipes = self.pipes.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pipes = self.pipes.read.lock().unwrap_or_else(PoisonError::into_inner);
         pipes.push(Pipe { path, id, contents: Some(Arc::new(contents)) });
     }
 

@@ -82,10 +82,12 @@ fn advice_after_restore(
 ) -> Option<String> {
     const HOW: &str = "stop it, move its data directory away, and restore it from the same snapshot \
                        as the other, with the same flags and the etcdutl of this release";
-    if !remote_members.iter().any(|member| member.id == local_id) {
-        return None;
-    }
     let id_from_flags = cluster::cluster_id(remote_members.iter().map(|member| member.id));
+    if !remote_members.iter().any(|member| member.id == local_id) {
+        let is_id_from_data =
+            !remote_members.is_empty() && ids.remote.is_some_and(|id| id != id_from_flags);
+        return advice_for_other_flags(local_urls, url, remote_members, is_id_from_data);
+    }
     if ids.local == id_from_flags {
         return Some(format!(
             "the member at {url} was restored, and this member was not, or with etcd's etcdutl. Restore this member again: {HOW}"
@@ -106,6 +108,34 @@ fn advice_after_restore(
     Some(format!(
         "if this member was restored, {odd_member} again: {HOW}. Otherwise {}",
         advice_for(local_urls, remote_members)
+    ))
+}
+
+/// The advice if the other cluster has other member IDs, as after a restore with another token.
+fn advice_for_other_flags(
+    local_urls: &[String],
+    url: &impl Display,
+    remote_members: &[Member],
+    is_id_from_data: bool,
+) -> Option<String> {
+    const FLAGS: &str = "another --initial-cluster-token or --initial-cluster";
+    const HOW: &str = "stop it, move its data directory away, and restore it from the same snapshot \
+                       as the others, with the same flags and the same etcdutl";
+    let odd_member = if remote_members.iter().any(has_served) {
+        find_local_member(local_urls, remote_members)
+            .filter(|local| !local.name.is_empty() && !has_served(local))?;
+        format!("this member was left out, or restored with {FLAGS}. Restore this member again")
+    } else if is_id_from_data {
+        return Some(format!(
+            "the member at {url} was restored, and this member was not, or with {FLAGS}. If this member was not \
+             restored, restore it, and otherwise the one whose flags differ from those of the majority: {HOW}"
+        ));
+    } else {
+        format!("one member was left out, or restored with {FLAGS}. Restore that one again")
+    };
+    let advice = advice_for(local_urls, remote_members);
+    Some(format!(
+        "{advice}. But if the cluster was restored, {odd_member} instead of starting it empty: {HOW}"
     ))
 }
 
@@ -140,7 +170,7 @@ fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
         }
         Some(local) => format!(
             "this member has served in the other cluster, but its data directory is now that of a new one. If you are \
-             restoring a snapshot, restore all members from it. Otherwise replace this member: `etcdctl member remove {:x}`, \
+             restoring a snapshot, the other member was left out: restore all members from it. Otherwise replace this member: `etcdctl member remove {:x}`, \
              `etcdctl member add --peer-urls={urls} -- {}`, move its data directory away, and start it with --initial-cluster-state=existing",
             local.id,
             shell::word(&local.name)
@@ -176,7 +206,29 @@ mod tests {
             let text = advice(1, local, remote, client_urls).expect("advice");
             assert!(text.contains(expected), "{text}");
         }
-        assert_eq!(advice(3, 7, 8, &[]), None, "another token gives other member IDs");
+    }
+
+    #[test]
+    fn the_advice_names_a_restore_with_another_token() {
+        let urls = ["local".to_owned()];
+        let advice = |remote, served: [bool; 2]| {
+            let mut members = [1, 2].map(|id| Member { id, name: "n".into(), ..Member::default() });
+            members[0].peer_urls = urls.to_vec();
+            for (member, _) in members.iter_mut().zip(served).filter(|(_, served)| *served) {
+                member.client_urls = vec!["served".to_owned()];
+            }
+            let ids = ClusterIds { local: 7, remote: Some(remote) };
+            advice_after_restore(3, &urls, ids, &"URL", &members)
+        };
+        for (remote, served, expected) in [
+            (8, [false, false], "the member at URL was restored, and this member was not"),
+            (8, [false, true], "Restore this member again"),
+            (cluster::cluster_id([1, 2]), [false, false], "one member was left out"),
+        ] {
+            let text = advice(remote, served).expect("advice");
+            assert!(text.contains(expected) && text.contains("the same snapshot"), "{text}");
+        }
+        assert_eq!(advice(8, [true, true]), None, "this member has served there");
     }
 
     #[test]

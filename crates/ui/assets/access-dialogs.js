@@ -65,12 +65,17 @@ const newKey = (input) =>
     ),
   );
 
-// Closing the dialog does not cancel a change, so its outcome is announced.
-function offer({ app, onchange }, dialog, { label, style, request, outcome }) {
+// Closing the dialog does not cancel a change, so its outcome is announced. `subject` picks what
+// the dialog shows from a listing. If that has changed, nothing is done.
+function offer({ app, onchange, listing, subject }, dialog, { label, style, request, outcome }) {
+  const describe = (from) => JSON.stringify(subject(from));
+  const shown = subject && describe(listing);
   dialog.offer(
     label,
     async () => {
       try {
+        if (subject && describe(await app.api.call('auth')) !== shown)
+          throw new Error('This has changed since the dialog was opened. Open it again.');
         await app.api.call('change-auth', request());
       } catch (error) {
         if (dialog.signal.aborted) app.announce(error.message);
@@ -147,7 +152,8 @@ export function addRole(context) {
 }
 
 export function changeUser(context, name) {
-  const user = context.listing.users.find((it) => it.name === name);
+  const subject = ({ users }) => users.find((it) => it.name === name);
+  const user = subject(context.listing);
   // The cluster grants the root role even if it was never added.
   const others = [...new Set([...context.listing.roles.map((role) => role.name), 'root'])].filter(
     (role) => !user.roles.includes(role),
@@ -170,7 +176,7 @@ export function changeUser(context, name) {
       'plain',
       'The web UI never revokes access from root or from its own user, so it cannot lock you out. To change the password, revoke a role or delete this user, run etcdctl user.',
     );
-  offerChoice(context, `User ${visible(name)}`, steps, remark);
+  offerChoice({ ...context, subject }, `User ${visible(name)}`, steps, remark);
 }
 
 function grantRole(user, roles) {
@@ -215,9 +221,12 @@ function changePassword(user) {
 }
 
 export function changeRole(context, name) {
-  const role = context.listing.roles.find((it) => it.name === name);
-  const holders = context.listing.users.filter((user) => user.roles.includes(name)).length;
-  offerChoice(context, `Role ${visible(name)}`, {
+  const subject = ({ roles, users }) => ({
+    role: roles.find((it) => it.name === name),
+    holders: users.filter((user) => user.roles.includes(name)).length,
+  });
+  const { role, holders } = subject(context.listing);
+  offerChoice({ ...context, subject }, `Role ${visible(name)}`, {
     'Grant a permission': grantPermission(role),
     'Revoke a permission': role.permissions.length > 0 && revokePermission(role),
     'Delete the role': {

@@ -50,14 +50,23 @@ export function activityScreen(app, signal) {
       .map((other) => note('warn', h('strong', null, `${memberName(other)}: `), other.error));
     if (reporting.length === 0)
       return [notes, unsupportedMembers.length > 0 && h('div.card', null, unsupported())];
+    const shown = chosen ? [chosen] : reporting;
+    const counting = shown.filter(({ busy }) => !busy.disabled);
+    const disabled = shown.filter(({ busy }) => busy.disabled).map(memberName);
     return [
       notes,
+      disabled.length > 0 &&
+        note(
+          'plain',
+          `Members that run with --enable-hot-spots=false count no requests: ${disabled.join(', ')}.`,
+        ),
       unsupportedMembers.length > 0 &&
         note(
           'plain',
           `Members that run upstream etcd, or with --enable-debug-pages=false, do not report hot spots: ${unsupportedMembers.map(memberName).join(', ')}.`,
         ),
-      report(chosen ? [chosen] : reporting, measure),
+      counting.length > 0 && requestsReport(counting, measure),
+      prefixesReport(shown),
     ];
   }
   const view = screen(
@@ -100,7 +109,7 @@ const nameCell = (text) =>
 const listed = (label, columns, rows, nothing) =>
   rows.length > 0 ? table(label, columns, rows) : h('p.state', null, nothing);
 
-function report(members, measure) {
+function requestsReport(members, measure) {
   const all = (pick) => members.flatMap(({ busy }) => pick(busy));
   const total = (field) => all((busy) => busy.total[field]).reduce((a, b) => a + b, 0);
   const perSecond = (field) =>
@@ -118,26 +127,6 @@ function report(members, measure) {
   const slowest = members.flatMap((member) =>
     member.busy.slowest.map((request) => ({ ...request, member })),
   );
-  const watchers = largest(
-    merge(
-      all((busy) => busy.watchers),
-      'prefix',
-    ),
-    'watchers',
-    ROWS,
-  );
-  // Every member knows all leases, so their counts are not added.
-  const leases = largest(
-    merge(
-      all((busy) => busy.leases),
-      'prefix',
-      Math.max,
-    ),
-    'leases',
-    ROWS,
-  );
-  const prefix = ['Prefix', (row) => nameCell(row.prefix)];
-  const count = (title, field) => [title, (row) => number(row[field]), 'number'];
   return [
     h(
       'dl.tiles',
@@ -171,26 +160,50 @@ function report(members, measure) {
       h('span.hint', null, 'Last hour'),
       slowTable(largest(slowest, 'seconds', SLOW_ROWS)),
     ),
-    h(
-      'div.columns',
+  ];
+}
+
+function prefixesReport(members) {
+  const all = (pick) => members.flatMap(({ busy }) => pick(busy));
+  const watchers = largest(
+    merge(
+      all((busy) => busy.watchers),
+      'prefix',
+    ),
+    'watchers',
+    ROWS,
+  );
+  // Every member knows all leases, so their counts are not added.
+  const leases = largest(
+    merge(
+      all((busy) => busy.leases),
+      'prefix',
+      Math.max,
+    ),
+    'leases',
+    ROWS,
+  );
+  const prefix = ['Prefix', (row) => nameCell(row.prefix)];
+  const count = (title, field) => [title, (row) => number(row[field]), 'number'];
+  return h(
+    'div.columns',
+    null,
+    card(
+      'Watchers by prefix',
       null,
-      card(
-        'Watchers by prefix',
-        null,
-        listed('Watchers', [prefix, count('Watchers', 'watchers')], watchers, 'No watchers.'),
-      ),
-      card(
-        'Leases by prefix',
-        null,
-        listed(
-          'Leases',
-          [prefix, count('Leases', 'leases'), count('Keys', 'keys')],
-          leases,
-          'No keys with leases.',
-        ),
+      listed('Watchers', [prefix, count('Watchers', 'watchers')], watchers, 'No watchers.'),
+    ),
+    card(
+      'Leases by prefix',
+      null,
+      listed(
+        'Leases',
+        [prefix, count('Leases', 'leases'), count('Keys', 'keys')],
+        leases,
+        'No keys with leases.',
       ),
     ),
-  ];
+  );
 }
 
 function rankingCard(title, column, entries, [heading, field, write]) {

@@ -1,59 +1,40 @@
 // The screen of the cluster: its health, alarms, members, traffic and database.
 
 import { databaseCard } from './database.js';
+import { SEVERITIES, VERDICTS } from './doctor.js';
 import { h } from './dom.js';
 import { bytes, latency, memberName, number, visible } from './format.js';
 import { screen, tile } from './screen.js';
 import { trafficCard } from './traffic.js';
 import { disarm } from './maintenance.js';
-import { badge, card, mono, note, table } from './widgets.js';
+import { badge, button, card, mono, note, table } from './widgets.js';
 
-const ALARMS = {
-  NOSPACE:
-    'The cluster rejects writes. Free some space, then run etcdctl alarm disarm. The Doctor screen has the steps, and the Usage screen shows what fills the database.',
-  CORRUPT:
-    'The member’s data differs from that of the others. Replace the member, then run etcdctl alarm disarm.',
-};
-
-const responding = ({ members }) => members.filter((member) => member.status);
+const verdictOf = (health) => (health ? VERDICTS[health.verdict] : ['Checking…', 'plain']);
 
 export function clusterScreen(app, signal) {
   // A screen reader hears of a change in health, but not of each new figure.
   const liveRegion = h('span.unseen', { role: 'status' });
-  function draw([cluster, traffic]) {
-    const [word] = health(cluster);
+  function draw([cluster, traffic, health]) {
+    const [word] = verdictOf(health);
     if (liveRegion.textContent !== `Cluster: ${word}`) liveRegion.textContent = `Cluster: ${word}`;
+    const { database } = cluster;
     return [
-      cluster.error &&
-        note(
-          'bad',
-          responding(cluster).length === 0 && h('strong', null, 'No member responds. '),
-          cluster.error,
-        ),
-      cluster.alarms.map((alarm) => alarmNote(app, alarm, cluster)),
-      cluster.no_space.map((cause) => note('bad', h('strong', null, 'Cause: '), visible(cause))),
-      tiles(cluster),
+      cluster.error && note('bad', cluster.error),
+      tiles(app, cluster, health),
       card(
         'Members',
         cluster.cluster_id && h('span.hint', null, 'Cluster ', mono(cluster.cluster_id)),
         membersTable(cluster, traffic),
       ),
+      health && findingsCard(health),
       trafficCard(traffic),
-      cluster.database && databaseCard(app, cluster.database),
+      database && databaseCard(app, database, nameOf(database.member, cluster), health),
     ];
   }
   const poll = () =>
-    Promise.all(['cluster', 'traffic'].map((route) => app.api.call(route, {}, signal)));
+    Promise.all(['cluster', 'traffic', 'health'].map((route) => app.api.call(route, {}, signal)));
   return screen({ title: 'Cluster', controls: liveRegion, interval: 1000, poll, draw }, signal)
     .element;
-}
-
-function health(cluster) {
-  const { members, leader, alarms } = cluster;
-  if (responding(cluster).length === 0) return ['Unreachable', 'bad'];
-  if (!leader) return ['No leader', 'bad'];
-  if (alarms.length > 0) return ['Alarm', 'bad'];
-  return responding(cluster).length === members.length ? ['Healthy', 'good'] : ['Degraded', 'warn'];
 }
 
 function nameOf(id, { members }) {
@@ -61,51 +42,59 @@ function nameOf(id, { members }) {
   return member ? memberName(member) : id;
 }
 
-function alarmNote(app, { member, alarm }, cluster) {
-  const element = note(
-    'bad',
-    h('strong', null, `Alarm ${alarm} on `, h('bdi', null, nameOf(member, cluster)), '. '),
-    ALARMS[alarm],
+function findingsCard({ findings, not_checked: missing }) {
+  const columns = [
+    ['Severity', ({ severity }) => badge(...SEVERITIES[severity]), 'tight'],
+    [
+      'Finding',
+      ({ summary, evidence }) => [visible(summary), h('p.hint.evidence', null, visible(evidence))],
+    ],
+  ];
+  const unchecked = [...new Set(missing.map(({ check }) => check))];
+  return card(
+    'Findings',
+    h('a', { href: '#/doctor' }, 'All checks, with remedies'),
+    findings.length > 0 && table('Findings', columns, findings),
+    h(
+      'p.aside',
+      null,
+      findings.length === 0 && 'No findings. ',
+      `Not checked, or only in part: ${unchecked.join(', ')}.`,
+    ),
   );
-  if (app.canWrite && alarm === 'NOSPACE')
-    element.append(
-      h(
-        'button',
-        { type: 'button', 'data-id': `disarm ${member}`, onclick: () => disarm(app, member) },
-        'Disarm',
-      ),
-    );
-  return element;
 }
 
-function tiles(cluster) {
+function tiles(app, cluster, health) {
   const { members, leader, revision, alarms } = cluster;
-  const [word, tone] = health(cluster);
+  const [word, tone] = verdictOf(health);
   const term = members.find((member) => member.id === leader)?.status?.raft_term;
+  const none = members.some((member) => member.status) ? 'None' : 'Unknown';
+  const kinds = [...new Set(alarms.map(({ alarm }) => alarm))];
   return h(
     'dl.tiles',
     null,
     tile(
       'Health',
       h(`span.toned.${tone}`, null, word),
-      `${responding(cluster).length} of ${members.length} responding`,
+      health && `By the doctor, at ${new Date(health.time * 1000).toLocaleTimeString('en-GB')}`,
     ),
     tile(
       'Leader',
-      leader ? h('bdi', null, nameOf(leader, cluster)) : 'None',
+      leader ? h('bdi', null, nameOf(leader, cluster)) : none,
       term && `Term ${number(term)}`,
     ),
     tile('Revision', revision ? number(revision) : 'Unknown', 'Increases with each write'),
-    tile(
-      'Alarms',
-      alarms.length || (responding(cluster).length === 0 ? 'Unknown' : 'None'),
-      [...new Set(alarms.map(({ alarm }) => alarm))].join(', '),
-    ),
+    tile('Alarms', alarms.length || none, [
+      kinds.join(', '),
+      app.canWrite &&
+        kinds.includes('NOSPACE') && [' ', button('Disarm', () => disarm(app), 'small')],
+    ]),
   );
 }
 
 function role(member, leader) {
-  if (member.error || !member.status) return badge('Unreachable', 'bad');
+  if (!member.status)
+    return member.responds ? badge('No status', 'warn') : badge('Unreachable', 'bad');
   if (member.learner) return badge('Learner');
   return member.id === leader ? badge('Leader', 'accent') : badge('Follower');
 }

@@ -2,6 +2,7 @@
 // time.
 
 import { chart } from './chart.js';
+import { SEVERITIES } from './doctor.js';
 import { h } from './dom.js';
 import { bytes, duration, percent } from './format.js';
 import { compact, defragment } from './maintenance.js';
@@ -9,10 +10,12 @@ import { bar, button, card, facts } from './widgets.js';
 
 const DAY = 86400;
 
-export function databaseCard(app, { size, in_use: inUse, quota, samples, forecast }) {
+// The colours are those of the doctor's findings in `health`.
+export function databaseCard(app, { size, in_use: inUse, quota, samples, forecast }, name, health) {
   const share = quota ? size / quota : 0;
-  const isSoon = (forecast?.seconds_to_quota ?? Infinity) < DAY;
-  const tone = share >= 0.95 ? 'bad' : share >= 0.8 || isSoon ? 'warn' : 'accent';
+  const toneOf = (wanted) =>
+    SEVERITIES[health?.findings.find(({ check }) => check === wanted)?.severity]?.[1];
+  const tone = toneOf('quota') ?? 'accent';
   const usage = h(
     'div.stack',
     null,
@@ -32,7 +35,7 @@ export function databaseCard(app, { size, in_use: inUse, quota, samples, forecas
     facts(['In use', bytes(inUse)], ['Defragmenting would free', bytes(Math.max(0, size - inUse))]),
     facts([
       'Forecast',
-      h(isSoon ? 'span.toned.warn' : 'span', null, forecastText(forecast, share)),
+      h(toneOf('forecast') ? 'span.toned.warn' : 'span', null, forecastText(forecast, share)),
     ]),
     h(
       'div.row',
@@ -53,7 +56,7 @@ export function databaseCard(app, { size, in_use: inUse, quota, samples, forecas
   });
   return card(
     'Database',
-    h('span.hint', null, 'The largest of all members'),
+    h('span.hint', null, 'Of ', h('bdi', null, name), ', the closest to its quota'),
     h('div.database.halves', null, usage, sizes),
   );
 }
@@ -66,5 +69,5 @@ function forecastText(forecast, share) {
   if (rate <= 0) return `No growth ${basis}.`;
   const growth = `Grew by ${bytes(rate * 60)} per minute ${basis}.`;
   if (typeof left !== 'number') return growth;
-  return `${growth} At this rate the quota is reached in ${left > 365 * DAY ? 'more than a year' : duration(left).replaceAll(' ', '\u00a0')}.`;
+  return `${growth} At this rate, without a compaction, the quota is reached in ${left > 365 * DAY ? 'more than a year' : duration(left).replaceAll(' ', '\u00a0')}.`;
 }

@@ -1,15 +1,21 @@
-// The findings of the doctor. The checks make each member read its database, so they run only on
-// request.
+// The findings of the doctor. Some checks make each member read its database, so this screen runs
+// them only on request.
 
 import { fill, h } from './dom.js';
-import { plural, visible } from './format.js';
+import { moment, plural, visible } from './format.js';
 import { frame } from './screen.js';
 import { badge, button, card, copyButton, empty, failure, note, table } from './widgets.js';
 
-const SEVERITIES = {
+export const SEVERITIES = {
   critical: ['Critical', 'bad'],
   warning: ['Warning', 'warn'],
   info: ['Info', 'plain'],
+};
+export const VERDICTS = {
+  critical: SEVERITIES.critical,
+  warning: SEVERITIES.warning,
+  unknown: ['Unknown', 'warn'],
+  ok: ['Healthy', 'good'],
 };
 
 // This screen keeps its report while others are shown.
@@ -44,13 +50,10 @@ export function doctorScreen(app) {
   return frame('Doctor', start, content);
 }
 
-function report(app, { findings, not_checked: missing, passed }) {
-  const isHealthy =
-    missing.every(({ skipped }) => skipped) &&
-    findings.every(({ severity }) => severity === 'info');
-  const counts = `${findings.length > 0 ? plural(findings.length, 'finding') : 'No findings'} at ${new Date().toLocaleTimeString('en-GB')}. `;
+function report(app, { findings, not_checked: missing, passed, verdict, time }) {
+  const counts = `${findings.length > 0 ? plural(findings.length, 'finding') : 'No findings'} on ${moment(time * 1000)}. `;
   const summary = note(
-    isHealthy ? 'good' : 'warn',
+    VERDICTS[verdict][1],
     h('strong', null, counts),
     passed.length > 0 && `Passed: ${passed.join(', ')}.`,
   );

@@ -4,7 +4,7 @@
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
 import { outcomeView, previewView, progressView } from './folder-reports.js';
-import { bytes, plural } from './format.js';
+import { number, plural } from './format.js';
 import { shortText } from './heading.js';
 import { fileName, fromText, link, toText } from './keyname.js';
 import { latest } from './tasks.js';
@@ -12,6 +12,7 @@ import { field, mono } from './widgets.js';
 
 const IMPORT_MAX = 256 << 20;
 const NEWLINE = 10;
+const PARTLY_DONE = 'Some keys may have been written: a new preview shows what is left.';
 
 // A dialog that previews an operation and applies it.
 class FolderDialog {
@@ -57,6 +58,7 @@ class FolderDialog {
 
   async #preview() {
     const { request, verb, style, apply } = this.#options;
+    this.#dialog.withdraw();
     const [route, body, headers] = request();
     const preview = await this.#follow(
       route,
@@ -69,7 +71,7 @@ class FolderDialog {
       const action = apply
         ? () => apply(preview, this.#dialog, this.#area)
         : () => this.#apply(preview, onConflict);
-      this.#dialog.offer(
+      this.#dialog.ask(
         `${verb} ${plural(count, 'key')}`,
         onConflict && count > 0 ? action : null,
         onConflict === 'overwrite' ? 'destroy' : style,
@@ -93,8 +95,9 @@ class FolderDialog {
         'check',
       );
     } catch (error) {
-      if (error.code === 'broken')
-        error.message += ' Some keys may have been written: a new preview shows what is left.';
+      // A browser closes a dialog on a repeated Escape, whatever the page says.
+      if (dialog.signal.aborted) this.#app.announce(`The operation was stopped. ${PARTLY_DONE}`);
+      if (error.code === 'broken') error.message += ` ${PARTLY_DONE}`;
       throw error;
     } finally {
       dialog.stopWith(null);
@@ -157,7 +160,7 @@ export function importFolder(app, prefix) {
     const [chosen] = file.files;
     if (chosen.size > IMPORT_MAX)
       throw new Error(
-        `The file has ${bytes(chosen.size)}, but the limit is ${bytes(IMPORT_MAX)}. Export and import smaller folders.`,
+        `The file has ${number(chosen.size)} bytes, but the limit is ${number(IMPORT_MAX)}. Export and import smaller folders.`,
       );
     return [
       'preview-import',

@@ -7,7 +7,7 @@ import { bytes, number, plural } from './format.js';
 import { entryLink, heading } from './heading.js';
 import { createKey } from './key-dialogs.js';
 import { latest, serial, sleep } from './tasks.js';
-import { measure, ranking } from './usage.js';
+import { measure, measuredAt, ranking } from './usage.js';
 import { badge, button, empty, failure, loading, table } from './widgets.js';
 
 const ROWS = 12;
@@ -37,16 +37,12 @@ export function folderView(app, prefix, signal) {
     rows = Math.min(ROWS_MAX, rows + MORE_ROWS);
     load();
   }
-  async function showSizes() {
-    const usage = await measure(
-      app,
-      { prefix: btoa(prefix), depth: prefix === '' ? 2 : 1, limit: MORE_ROWS },
-      sizes,
-      newMeasurement(),
-    );
+  async function showSizes(rank = 'bytes') {
+    const request = { prefix: btoa(prefix), depth: prefix === '' ? 2 : 1, limit: MORE_ROWS };
+    const usage = await measure(app, request, rank, sizes, newMeasurement());
     if (!usage) return;
-    const { element, order } = ranking(usage, prefix);
-    const total = `${bytes(usage.total.bytes)} in ${plural(usage.total.keys, 'key')} at revision ${usage.revision}`;
+    const { element, order } = ranking(usage, prefix, rank, showSizes);
+    const total = `${bytes(usage.total.bytes)} in ${plural(usage.total.keys, 'key')}. ${measuredAt(usage)}`;
     fill(
       sizes,
       h(
@@ -59,11 +55,7 @@ export function folderView(app, prefix, signal) {
       h('div.boxed', null, element),
     );
   }
-  const drawChanges = () =>
-    refill(
-      changes,
-      changesView(app.live.recent.filter(({ key }) => key.startsWith(prefix)).slice(0, ROWS)),
-    );
+  const drawChanges = () => refill(changes, changesView(app.live, prefix));
   function update() {
     drawChanges();
     reload();
@@ -97,6 +89,7 @@ export function folderView(app, prefix, signal) {
     signal,
   );
   app.live.on('reset', update, signal);
+  app.live.on('recent', drawChanges, signal);
   update();
   return [
     heading(prefix, actions),
@@ -110,7 +103,7 @@ export function folderView(app, prefix, signal) {
         null,
         counted,
         button('Count all keys', count, 'small'),
-        button('Show sizes', showSizes, 'small'),
+        button('Show sizes', () => showSizes(), 'small'),
       ),
     ),
     contents,
@@ -162,8 +155,9 @@ function contentsView({ entries, cursor }, prefix, showMore) {
   return [table('Contents', columns, entries), cursor && rest];
 }
 
-function changesView(changes) {
-  if (changes.length === 0) return h('p.aside', null, 'None since this page was opened.');
+function changesView({ recent }, prefix) {
+  const changes = recent.filter(({ key }) => key.startsWith(prefix)).slice(0, ROWS);
+  if (changes.length === 0) return h('p.aside', null, 'None among the cluster’s last changes.');
   const kind = ({ deleted, version }) =>
     deleted
       ? badge('Deleted', 'bad')

@@ -43,6 +43,10 @@ export function duration(seconds) {
     .join(' ');
 }
 
+// A time in milliseconds since 1970, with its day.
+export const moment = (time) =>
+  new Date(time).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
+
 // Spells out control characters and the marks that reorder text, which would otherwise hide or
 // disguise a part of it.
 export function visible(text) {

@@ -1,19 +1,22 @@
-// Says in the header of every screen whether the UI is connected, whether it can write, and what is
-// wrong with the cluster.
+// Says in the header of every screen whether the UI is connected, whether it can write, and what the
+// doctor has found.
 
+import { VERDICTS } from './doctor.js';
 import { h, refill } from './dom.js';
-import { plural } from './format.js';
+import { visible } from './format.js';
+import { repeat } from './tasks.js';
 import { badge, note } from './widgets.js';
 
-const EFFECTS = {
-  NOSPACE: 'A database or a disk is full, so the cluster rejects writes.',
-  CORRUPT: 'The data of a member differs from that of the others.',
-};
+const INTERVAL = 1000;
 
 export function showHealth(app, badges, banner) {
-  function draw({ error, alarms = [], unreachable = 0 }, isKnown = true) {
+  // The error of the live updates: null if there is none, and undefined until that is known.
+  let error;
+  let health = null;
+  function draw() {
     const isDenied = error?.code === 'denied';
     const isLost = error && !isDenied;
+    const critical = health?.findings.filter(({ severity }) => severity === 'critical') ?? [];
     const readOnly = h(
       'span.row',
       { title: 'Start etcdctl ui with --write to make changes.' },
@@ -21,15 +24,9 @@ export function showHealth(app, badges, banner) {
     );
     refill(
       badges,
-      !app.canWrite ? readOnly : !isLost && alarms.length === 0 && badge('Writable', 'accent'),
-      !isLost &&
-        unreachable > 0 &&
-        h(
-          'a.row',
-          { href: '#/cluster' },
-          badge(`${plural(unreachable, 'member')} unreachable`, 'warn'),
-        ),
-      isKnown &&
+      !app.canWrite ? readOnly : !isLost && critical.length === 0 && badge('Writable', 'accent'),
+      health && health.verdict !== 'ok' && verdictLink(health),
+      error !== undefined &&
         (isDenied
           ? badge('No live updates')
           : isLost
@@ -38,16 +35,31 @@ export function showHealth(app, badges, banner) {
     );
     const lead =
       error?.code === 'unavailable' && h('strong', null, 'What you see may be out of date. ');
-    const alarmNote = (alarm) =>
-      note(
-        'bad',
-        h('strong', null, `Alarm ${alarm}. `),
-        EFFECTS[alarm],
-        ' ',
-        h('a', { href: '#/cluster' }, 'See what to do'),
-      );
-    refill(banner, isLost && note('warn', lead, error.message), alarms.map(alarmNote));
+    refill(banner, isLost && note('warn', lead, error.message), critical.map(criticalNote));
   }
-  draw({}, false);
-  app.live.on('state', draw);
+  draw();
+  app.live.on('state', (state) => {
+    ({ error } = state);
+    draw();
+  });
+  // This does not depend on the live updates, which need a quorum and keys that the user may read.
+  async function poll() {
+    health = await app.api.call('health').catch(() => null);
+    draw();
+  }
+  repeat(poll, INTERVAL, new AbortController().signal);
 }
+
+function verdictLink({ verdict, findings }) {
+  const [word, tone] = VERDICTS[verdict];
+  const title = findings.map(({ summary }) => visible(summary)).join('\n');
+  return h('a.row', { href: '#/cluster', title }, badge(`Health: ${word.toLowerCase()}`, tone));
+}
+
+const criticalNote = ({ summary }) =>
+  note(
+    'bad',
+    h('strong', null, 'Critical: '),
+    `${visible(summary)}. `,
+    h('a', { href: '#/doctor' }, 'See what to do'),
+  );

@@ -11,14 +11,17 @@ import { badge, button, empty, failure, loading, secretNote, table } from './wid
 const ENDS = {
   created: 'The history begins with the key’s creation.',
   compacted: 'Older versions have been compacted.',
-  unknown: 'No older version was found.',
 };
+
+// Pages are loaded unasked until there are this many entries.
+const ENTRIES_MIN = 20;
 
 // `current` returns the key's present value or null, `onwrite` is called after a restore, and
 // `onreveal` when the user asks for a secret.
 export function historyView(app, reader, { current, onwrite, onreveal }, signal) {
-  let versions = [];
-  let [deleted, next, end] = [];
+  // The versions and the deletions up to `newest`, the newest first.
+  let entries = [];
+  let [newest, next, end] = [];
   // The revisions to compare. They follow the two newest versions until the user chooses.
   const chosen = { from: 0, to: 0, isFixed: false };
   let shown = '';
@@ -30,42 +33,51 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
   ];
   const newComparison = latest(signal);
 
+  const readPage = (request) =>
+    app.api.call('history', { key: btoa(reader.key), ...request }, signal);
+
+  async function loadNewer() {
+    const page = await readPage({ after: newest });
+    newest = page.revision;
+    if (page.end === 'known') entries = [...page.entries, ...entries];
+    else ({ entries, next, end } = page);
+    update();
+  }
+
+  async function loadOlder() {
+    const page = await readPage({ revision: next });
+    entries = [...entries, ...page.entries];
+    ({ next, end } = page);
+    update();
+  }
+
   const load = serial(async () => {
     const isOlder = wantsOlder && Boolean(next);
     wantsOlder = false;
     try {
-      const page = await app.api.call(
-        'history',
-        { key: btoa(reader.key), revision: isOlder ? next : undefined },
-        signal,
-      );
-      // A new first page that reaches the loaded versions keeps the older ones among them.
-      const overlap = isOlder
-        ? -1
-        : versions.findIndex(
-            (version) => version.mod_revision === page.versions.at(-1)?.mod_revision,
-          );
-      if (!isOlder) deleted = page.deleted;
-      if (overlap < 0) ({ next, end } = page);
-      versions = isOlder
-        ? [...versions, ...page.versions]
-        : [...page.versions, ...(overlap < 0 ? [] : versions.slice(overlap + 1))];
+      await (isOlder ? loadOlder() : loadNewer());
+      while (next && entries.length < ENTRIES_MIN) await loadOlder();
     } catch (error) {
       if (!signal.aborted) refill(problem, failure(error, load));
       return;
     }
+    if (isOlder && !next) [...list.querySelectorAll('input')].at(-1)?.focus();
+  });
+
+  function update() {
     fill(problem);
+    const versions = entries.filter(({ deleted }) => !deleted);
     if (!chosen.isFixed)
       Object.assign(chosen, {
         to: versions[0]?.mod_revision,
         from: (versions[1] ?? versions[0])?.mod_revision,
       });
     draw();
-    if (isOlder && !next) list.querySelector('tr:last-child input')?.focus();
     compare();
-  });
+  }
 
-  function radio(side, { mod_revision: revision }) {
+  function radio(side, { mod_revision: revision, deleted }) {
+    if (deleted) return null;
     const onchange = () => {
       Object.assign(chosen, { [side]: revision, isFixed: true });
       compare();
@@ -82,6 +94,7 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
   }
 
   function action(version) {
+    if (version.deleted) return badge('Deleted', 'bad');
     if (version.mod_revision === current()?.mod_revision) return badge('Current', 'good');
     if (!app.canWrite) return null;
     const restore = button(
@@ -94,13 +107,13 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
   }
 
   function draw() {
-    if (versions.length === 0) {
+    if (entries.length === 0) {
       refill(
         list,
         empty(
           'No versions',
           end === 'compacted'
-            ? 'The key’s history has been compacted.'
+            ? 'The key has had no value since the last compaction.'
             : 'The cluster has no record of this key.',
         ),
       );
@@ -109,9 +122,9 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
     const columns = [
       ['From', (version) => radio('from', version), 'tight'],
       ['To', (version) => radio('to', version), 'tight'],
-      ['Version', (version) => number(version.version), 'number tight'],
+      ['Version', (version) => !version.deleted && number(version.version), 'number tight'],
       ['Revision', (version) => String(version.mod_revision), 'number tight'],
-      ['Size', (version) => bytes(version.size), 'number tight'],
+      ['Size', (version) => !version.deleted && bytes(version.size), 'number tight'],
       [h('span.unseen', null, 'Action'), action, 'number'],
     ];
     const older = () => {
@@ -120,9 +133,10 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
     };
     refill(
       list,
-      deleted && h('p.aside', null, badge('Deleted', 'bad'), ` at revision ${deleted}`),
-      h('div.versions-rows', null, table('Versions', columns, versions)),
-      next ? button('Show older versions', older, 'more') : h('p.aside', null, ENDS[end]),
+      h('div.versions-rows', null, table('Versions', columns, entries)),
+      next && entries.length >= ENTRIES_MIN
+        ? button('Show older versions', older, 'more')
+        : h('p.aside', null, next ? 'Looking for older versions…' : ENDS[end]),
     );
   }
 
@@ -133,7 +147,7 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
 
   async function compare() {
     const { from, to } = chosen;
-    const selection = `${from} ${to} ${reader.isRevealed}`;
+    const selection = `${from} ${to}`;
     if (shown === selection) return;
     shown = selection;
     const comparisonSignal = newComparison();
@@ -159,6 +173,13 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
     }
   }
 
+  // Removes the values at once, and reads them again.
+  function redraw() {
+    shown = '';
+    fill(result);
+    compare();
+  }
+
   load();
-  return { element: [problem, list, result], reload: load };
+  return { element: [problem, list, result], reload: load, redraw };
 }

@@ -4,7 +4,7 @@
 import { compareValues } from './comparison.js';
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
-import { bytes } from './format.js';
+import { number } from './format.js';
 import { shortText } from './heading.js';
 import { fromBytes, fromText, fromUtf8, link, toText } from './keyname.js';
 import { field, loading, mono, note } from './widgets.js';
@@ -24,32 +24,58 @@ async function currentValue(reader) {
   }
 }
 
-// Offers a write at the revision of `seen`. If the key has changed, shows `preview` of its new
-// value and offers the write again.
-function offerWrite(dialog, { reader, seen, label, style, area, preview, write, done }) {
-  const attempt = (revision) => async () => {
+// What a write does about the lease of `former`, an earlier version, if the key is `now`. Returns
+// the `lease` to attach, a `remark`, and whether the key `becomesPermanent`.
+async function planLease(app, former, now) {
+  if (!former?.lease || former.lease === now.lease) return {};
+  if (now !== NOTHING) {
+    const kept = now.lease ? `keeps its present lease ${now.lease}` : 'stays without one';
+    return { remark: note('plain', `The key had the lease ${former.lease}, but ${kept}.`) };
+  }
+  try {
+    await app.api.call('lease', { id: former.lease });
+  } catch (error) {
+    if (error.code !== 'not_found') throw error;
+    const text = `Its lease ${former.lease} has ended. The key is written without one, and never expires.`;
+    return { remark: note('warn', text), becomesPermanent: true };
+  }
+  const remark = note('plain', `The key is attached to its lease ${former.lease} again.`);
+  return { remark, lease: former.lease };
+}
+
+// Returns a function that makes the action which writes over the version `seen`. If the key has
+// changed, that action shows `preview` of its new value, and asks whether to write over that.
+// `former` is the version whose lease the key should have.
+function writer(app, dialog, { reader, former, label, area, preview, write, done }) {
+  let isUncertain = false;
+  const attempt = (seen, lease) => async () => {
     let result;
     try {
-      result = await write(revision);
+      result = await write({ mod_revision: seen.mod_revision, lease });
     } catch (error) {
-      if (error.code !== 'conflict') throw error;
-      const now = await currentValue(reader);
-      const what =
-        now === NOTHING ? 'deleted this key' : `wrote this key at revision ${now.mod_revision}`;
-      const warning = note(
-        'warn',
-        h('strong', null, 'Nothing was changed. '),
-        `Another client ${what} in the meantime.`,
-      );
-      warning.role = 'alert';
-      fill(area, warning, preview(now)).scrollIntoView({ block: 'nearest' });
-      dialog.offer(`${label} anyway`, attempt(now.mod_revision), 'destroy');
+      isUncertain ||= ['unavailable', 'gone', 'broken'].includes(error.code);
+      if (error.code === 'conflict' || (lease && error.code === 'not_found')) await askAgain(seen);
+      else throw error;
       return;
     }
     dialog.close();
     done(result.revision);
   };
-  dialog.offer(label, attempt(seen.mod_revision), style);
+  async function askAgain(seen) {
+    const now = await currentValue(reader);
+    const { lease, remark, becomesPermanent } = await planLease(app, former, now);
+    const what = now === NOTHING ? 'deleted' : `written at revision ${now.mod_revision}`;
+    const warning = note(
+      'warn',
+      h('strong', null, 'This attempt has changed nothing. '),
+      now !== seen && `The key was ${what} in the meantime.`,
+      isUncertain && ' That may have been your earlier attempt, which got no answer.',
+    );
+    warning.role = 'alert';
+    fill(area, warning, remark, preview(now)).scrollIntoView({ block: 'nearest' });
+    dialog.ask(`${label} ${becomesPermanent ? 'without a lease' : 'anyway'}`, attempt(now, lease));
+  }
+  return attempt;
 }
 
 // JSON without the white space outside its strings.
@@ -93,7 +119,7 @@ function valueInputs({ source, kind, content }) {
     if (!chosen) return fromUtf8(text());
     if (chosen.size > FILE_MAX)
       throw new Error(
-        `The file has ${bytes(chosen.size)}, but a value can have at most ${bytes(FILE_MAX)} here.`,
+        `The file has ${number(chosen.size)} bytes, but a value can have at most ${number(FILE_MAX)} here.`,
       );
     return fromBytes(new Uint8Array(await chosen.arrayBuffer()));
   }
@@ -118,7 +144,7 @@ function valueInputs({ source, kind, content }) {
     elements,
     read,
     draft: () => (file.files.length > 0 ? null : text()),
-    hasEdit: () => area.value !== original,
+    hasEdit: () => area.value !== original || file.files.length > 0,
   };
 }
 
@@ -137,9 +163,9 @@ export function editKey(app, reader, seen, onwrite) {
   const area = h('div.stack');
   const dialog = new Dialog('Edit key', h('p', null, mono(shortText(key))), inputs.elements, area);
   dialog.protect(inputs.hasEdit);
-  offerWrite(dialog, {
+  const save = writer(app, dialog, {
     reader,
-    seen,
+    former: seen,
     area,
     label: 'Save',
     preview(now) {
@@ -153,17 +179,20 @@ export function editKey(app, reader, seen, onwrite) {
         ),
       ];
     },
-    write: async (revision) =>
-      app.api.call('put', {
-        key: btoa(key),
-        value: btoa(await inputs.read()),
-        mod_revision: revision,
-      }),
+    write: async (condition) =>
+      app.api.call('put', { key: btoa(key), value: btoa(await inputs.read()), ...condition }),
     done(revision) {
       app.announce(`Saved as revision ${revision}.`);
       onwrite();
     },
   });
+  dialog.offer('Save', save(seen));
+  // A question about a conflict shows the draft as it was, so it ends with the next edit.
+  for (const element of inputs.elements)
+    element.addEventListener('input', () => {
+      dialog.withdraw();
+      fill(area);
+    });
 }
 
 export function createKey(app, prefix) {
@@ -187,7 +216,7 @@ export function createKey(app, prefix) {
     inputs.elements,
     expiry,
   );
-  dialog.protect(inputs.hasEdit);
+  dialog.protect(() => inputs.hasEdit() || name.value !== name.defaultValue);
   name.setSelectionRange(name.value.length, name.value.length);
   dialog.offer('Create', async () => {
     const key = fromText(name.value);
@@ -218,20 +247,19 @@ export function deleteKey(app, reader, seen, onwrite) {
     h('p.muted', null, 'Its history can restore it until the cluster is compacted.'),
     area,
   );
-  offerWrite(dialog, {
+  const remove = writer(app, dialog, {
     reader,
-    seen,
     area,
     label: 'Delete',
-    style: 'destroy',
     preview: (now) => now !== NOTHING && compareValues(seen, now),
-    write: (revision) =>
+    write: ({ mod_revision: revision }) =>
       revision === 0 || app.api.call('delete', { key: btoa(key), mod_revision: revision }),
     done() {
       app.announce('The key was deleted.');
       onwrite();
     },
   });
+  dialog.offer('Delete', remove(seen), 'destroy');
 }
 
 // `seen` is the key's present value, or null.
@@ -253,18 +281,25 @@ export function restoreKey(app, reader, version, seen, onwrite) {
     const request = { key: btoa(key), revision: version.mod_revision };
     const old = await reader.read(version.mod_revision, dialog.signal).finally(() => fill(area));
     const preview = (now) => compareValues(now, old);
-    fill(area, preview(seen ?? NOTHING));
-    offerWrite(dialog, {
+    const now = seen ?? NOTHING;
+    const { lease, remark, becomesPermanent } = await planLease(app, version, now);
+    fill(area, remark, preview(now));
+    const restore = writer(app, dialog, {
       reader,
+      former: version,
       area,
       preview,
-      seen: seen ?? NOTHING,
       label: 'Restore',
-      write: (revision) => app.api.call('restore', { ...request, mod_revision: revision }),
+      write: (condition) => app.api.call('restore', { ...request, ...condition }),
       done(revision) {
         app.announce(`Restored as revision ${revision}.`);
         onwrite();
       },
     });
+    dialog.ask(
+      becomesPermanent ? 'Restore without a lease' : 'Restore',
+      restore(now, lease),
+      becomesPermanent ? 'destroy' : 'primary',
+    );
   });
 }

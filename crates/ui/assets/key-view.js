@@ -38,7 +38,7 @@ export function keyView(app, key, signal) {
   let isUnavailable = false;
   let tab = 'Value';
   let history = null;
-  const reader = new Reader(app.api, key);
+  const reader = new Reader(app, key);
   const [actions, problem, summary] = [h('div.row'), h('div.problem'), h('div')];
   const leaveTab = latest(signal);
   const { list, panel, select } = tabs('Views of the key', ['Value', 'History'], (name) => {
@@ -99,11 +99,13 @@ export function keyView(app, key, signal) {
     );
   }
 
-  // Shows or hides the secrets among all versions of the key.
+  // Shows or hides all versions of the key. Hiding is complete before the first request.
   async function reveal(isRevealed = true) {
     reader.isRevealed = isRevealed;
+    value = reader.mask(value);
     drawActions();
-    history?.reload();
+    if (history) history.redraw();
+    else drawPanel();
     await load();
     if (document.activeElement === document.body) actions.querySelector('button').focus();
   }
@@ -150,6 +152,7 @@ export function keyView(app, key, signal) {
     signal,
   );
   app.live.on('reset', load, signal);
+  app.privacy.addEventListener('change', () => reveal(false), { signal });
   app.live.on('state', ({ error }) => !error && isUnavailable && load(), signal);
   select(tab);
   load();

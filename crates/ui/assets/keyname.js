@@ -15,6 +15,8 @@ export function fromBytes(array) {
   return bytes;
 }
 
+const toBytes = (key) => Uint8Array.from(key, (byte) => byte.charCodeAt(0));
+
 export const fromUtf8 = (text) => fromBytes(new TextEncoder().encode(text));
 
 // The key that a user has typed, with the escapes that `toText` writes. Any other backslash stands
@@ -54,7 +56,7 @@ export function toText(key) {
   const text = key.replace(CHARACTER_OR_BYTE, (bytes, valid) => {
     if (!valid) return `\\x${hex(bytes, 2)}`;
     if (bytes.length === 1) return bytes === '\\' ? '\\\\' : bytes;
-    return decoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
+    return decoder.decode(toBytes(bytes));
   });
   return showBlanks(text);
 }
@@ -79,8 +81,9 @@ export function readLink(query) {
 }
 
 // A name under which a browser can save the key's value or the folder's export.
-export const fileName = (key, fallback) =>
-  key
-    .replace(/[^\w.-]+/g, '-')
-    .replace(/^[-.]+|-+$/g, '')
-    .slice(-100) || fallback;
+// Its 50 characters stay below the 255 bytes that file systems allow.
+export function fileName(key, fallback) {
+  const text = new TextDecoder().decode(toBytes(key));
+  const name = text.replace(/[^\p{L}\p{M}\p{N}_.-]+/gu, '-').replace(/^[-.]+|-+$/g, '');
+  return [...name].slice(-50).join('') || fallback;
+}

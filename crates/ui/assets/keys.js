@@ -52,7 +52,8 @@ export function keysScreen(app) {
   fields.addEventListener('keydown', (event) => {
     if (event.key !== 'ArrowDown' && event.key !== 'Enter') return;
     event.preventDefault();
-    if (event.key === 'Enter' && read().valueParts.length > 0) search().then(() => tree.proceed());
+    if (event.key === 'Enter' && (read().valueParts.length > 0 || tree.isOutdated))
+      search().then(() => tree.proceed());
     else tree.focus();
   });
   document.addEventListener('keydown', (event) => {

@@ -4,10 +4,10 @@
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
 import { duration, number, plural } from './format.js';
-import { link } from './keyname.js';
+import { fromText, link } from './keyname.js';
 import { screen } from './screen.js';
 import { repeat, serial } from './tasks.js';
-import { bar, button, card, empty, facts, loading, mono, table } from './widgets.js';
+import { bar, button, card, empty, facts, loading, mono, note, table } from './widgets.js';
 
 // A lease can have very many keys, so they are read less often than its TTL.
 const KEYS_INTERVAL = 30_000;
@@ -18,6 +18,17 @@ export function leasesScreen(app, signal) {
   let next = null;
   // For each lease that is shown, when its keys were requested, and the response.
   let details = new Map();
+
+  const search = h('input', {
+    type: 'search',
+    'aria-label': 'Search the leases',
+    placeholder: 'Part of an ID, or a whole key',
+    spellcheck: 'false',
+    oninput() {
+      cursors.length = 1;
+      view.reload();
+    },
+  });
 
   const readKeys = serial(async () => {
     for (const [id, entry] of details) {
@@ -34,18 +45,20 @@ export function leasesScreen(app, signal) {
   });
 
   async function poll() {
-    let page = await app.api.call('leases', { cursor: cursors.at(-1) }, signal);
+    const request = { search: btoa(fromText(search.value)) };
+    const read = () => app.api.call('leases', { ...request, cursor: cursors.at(-1) }, signal);
+    let page = await read();
     // The leases of the last page may all have expired.
     while (page.leases.length === 0 && cursors.length > 1) {
       cursors.pop();
-      page = await app.api.call('leases', { cursor: cursors.at(-1) }, signal);
+      page = await read();
     }
     next = page.cursor;
     details = new Map(
       page.leases.map(({ id }) => [id, details.get(id) ?? { requestedAt: -Infinity }]),
     );
     readKeys();
-    return { ...page, received: performance.now() };
+    return { ...page, isSearch: request.search !== '', received: performance.now() };
   }
 
   function changePage(isForward) {
@@ -55,7 +68,9 @@ export function leasesScreen(app, signal) {
     view.reload();
   }
 
-  function draw({ total, leases, cursor, received }) {
+  function draw({ total, leases, cursor, isSearch, received }) {
+    if (total === 0 && isSearch)
+      return h('div.card', null, empty('No lease has this in its ID, or holds this key'));
     if (total === 0)
       return h(
         'div.card',
@@ -92,7 +107,7 @@ export function leasesScreen(app, signal) {
     return card(plural(total, 'lease'), pages, table('Leases', columns, leases));
   }
 
-  const view = screen({ title: 'Leases', interval: 3000, poll, draw }, signal);
+  const view = screen({ title: 'Leases', controls: search, interval: 3000, poll, draw }, signal);
   repeat(view.redraw, 250, signal);
   return view.element;
 }
@@ -119,13 +134,9 @@ function showLease(app, id) {
   const area = h('div.stack', null, loading());
   const dialog = new Dialog(`Lease ${id}`, area);
   dialog.finish();
-  dialog.run(async () => {
-    const {
-      keys,
-      total,
-      ttl,
-      granted_ttl: granted,
-    } = await app.api.call('lease', { id }, dialog.signal).finally(() => fill(area));
+  async function show(warning) {
+    const lease = await app.api.call('lease', { id }, dialog.signal).finally(() => fill(area));
+    const { keys, total } = lease;
     const rest =
       total > keys.length && h('p.aside', null, `and ${number(total - keys.length)} more`);
     const list = table(
@@ -135,18 +146,26 @@ function showLease(app, id) {
     );
     fill(
       area,
-      facts(['Expires in', duration(ttl)], ['Granted TTL', duration(granted)]),
+      warning,
+      facts(['Expires in', duration(lease.ttl)], ['Granted TTL', duration(lease.granted_ttl)]),
       total === 0 ? empty('This lease has no keys') : h('div.boxed', null, list, rest),
     );
     if (!app.canWrite) return;
-    dialog.offer(
-      total === 0 ? 'Revoke' : `Revoke and delete ${plural(total, 'key')}`,
-      async () => {
-        await app.api.call('revoke', { id });
-        dialog.close();
-        app.announce('The lease was revoked.');
-      },
-      'destroy',
-    );
-  });
+    const label = total === 0 ? 'Revoke' : `Revoke and delete ${plural(total, 'key')}`;
+    dialog.offer(label, () => revoke(lease.keys_digest), 'destroy');
+  }
+  async function revoke(digest) {
+    try {
+      await app.api.call('revoke', { id, keys_digest: digest });
+    } catch (error) {
+      if (error.code !== 'conflict') throw error;
+      const warning = note('warn', h('strong', null, 'Nothing was revoked. '), error.message);
+      warning.role = 'alert';
+      await show(warning);
+      return;
+    }
+    dialog.close();
+    app.announce('The lease was revoked.');
+  }
+  dialog.run(show);
 }

@@ -18,6 +18,10 @@ export class Level {
   isRestricted = false;
   // The keys that the server has read for the entries.
   keysRead = 0;
+  // Whether a search that reads all keys has missed changes.
+  isOutdated = false;
+  // The keys that were deleted after such a search began. A page on its way may still have them.
+  #deleted = new Set();
   #api;
   #onchange;
   #signal;
@@ -53,6 +57,16 @@ export class Level {
   more() {
     this.#wantsMore = true;
     return this.#update();
+  }
+
+  // Removes the deleted keys from a search that is too expensive to repeat.
+  dropDeleted(changes) {
+    for (const { key, deleted } of changes) {
+      if (!deleted) this.isOutdated ||= this.#deleted.delete(key);
+      else if (this.find(key) || !this.isLoaded || this.isFilling) this.#deleted.add(key);
+    }
+    this.entries = this.entries.filter(({ key }) => !this.#deleted.has(key));
+    this.#onchange();
   }
 
   // The key of the entry that is or contains `key`, and whether that entry is a folder.
@@ -108,7 +122,7 @@ export class Level {
         ...page.entries.map(
           (entry) => known.get(atob(entry.key)) ?? { ...entry, key: atob(entry.key) },
         ),
-      ];
+      ].filter(({ key }) => !this.#deleted.has(key));
       cursor = page.cursor ? atob(page.cursor) : null;
       const isLast = cursor === null || entries.length >= count;
       if (!isLast && entries.length <= this.entries.length && !this.readsAllKeys) continue;

@@ -3,11 +3,14 @@
 import { latest, sleep } from './tasks.js';
 
 const RETRY_DELAY = 1000;
+// A denial ends only if a login succeeds later, or the user gets a role.
+const DENIED_RETRY_DELAY = 5000;
 const RECENT_MAX = 500;
 
-// Sends three events. `changes` has a list of `{ key, text, deleted, mod_revision }` as its detail.
-// `reset` says that changes may have been missed, so that views must reload. `state` has `{ error,
-// alarms, unreachable }`, where `error` is null while the cluster responds.
+// Sends four events. `changes` has a list of `{ key, text, deleted, mod_revision }` as its detail.
+// `reset` says that changes may have been missed, so that views must reload. `recent` says that the
+// changes before the connection have arrived. `state` has `{ error }`, which is null while the
+// cluster responds.
 export class Live extends EventTarget {
   // The last change of the most recently changed keys, newest first.
   recent = [];
@@ -28,14 +31,16 @@ export class Live extends EventTarget {
   async start() {
     const signal = this.#restart();
     while (!signal.aborted && !document.hidden) {
+      let delay = RETRY_DELAY;
       try {
         await this.#follow(signal);
       } catch (error) {
         if (signal.aborted) return;
         this.#send('state', { error });
-        if (error.code === 'denied' || error.code === 'token') return;
+        if (error.code === 'token') return;
+        if (error.code === 'denied') delay = DENIED_RETRY_DELAY;
       }
-      await sleep(RETRY_DELAY);
+      await sleep(delay);
     }
   }
 
@@ -44,22 +49,35 @@ export class Live extends EventTarget {
     for await (const message of this.#api.stream('events', {}, { signal })) {
       if (message.type === 'status') {
         this.#send('state', {
-          ...message,
           error: message.error ? { code: 'unavailable', message: message.error } : null,
         });
-        if (!isCurrent && !message.error) this.#send('reset');
+        if (!isCurrent && !message.error) {
+          this.#send('reset');
+          this.#catchUp(signal);
+        }
         isCurrent = !message.error;
         continue;
       }
-      const changes = message.changes.map((change) => ({ ...change, key: atob(change.key) }));
-      changes.sort((a, b) => b.mod_revision - a.mod_revision);
-      const keys = new Set(changes.map(({ key }) => key));
-      this.recent = [...changes, ...this.recent.filter(({ key }) => !keys.has(key))].slice(
-        0,
-        RECENT_MAX,
-      );
-      this.#send(message.overflow ? 'reset' : 'changes', changes);
+      this.#send(message.overflow ? 'reset' : 'changes', this.#remember(message.changes));
     }
+  }
+
+  // After a failure, `recent` still has what the stream has delivered.
+  async #catchUp(signal) {
+    const response = await this.#api.call('recent', {}, signal).catch(() => null);
+    if (!response) return;
+    this.#remember(response.changes);
+    this.#send('recent');
+  }
+
+  // Adds changes as the server sends them, and returns them decoded.
+  #remember(encoded) {
+    const changes = encoded.map((change) => ({ ...change, key: atob(change.key) }));
+    const byAge = [...this.recent, ...changes].sort((a, b) => a.mod_revision - b.mod_revision);
+    this.recent = [...new Map(byAge.map((change) => [change.key, change])).values()]
+      .sort((a, b) => b.mod_revision - a.mod_revision)
+      .slice(0, RECENT_MAX);
+    return changes;
   }
 
   #send(name, detail) {

@@ -5,6 +5,7 @@ import { accessScreen } from './access.js';
 import { activityScreen } from './activity.js';
 import { Api } from './api.js';
 import { clusterScreen } from './cluster.js';
+import { Dialog } from './dialog.js';
 import { doctorScreen } from './doctor.js';
 import { fill, h, icon } from './dom.js';
 import { visible } from './format.js';
@@ -12,6 +13,7 @@ import { showHealth } from './health.js';
 import { keysScreen } from './keys.js';
 import { leasesScreen } from './leases.js';
 import { Live } from './live.js';
+import { Privacy } from './privacy.js';
 import { latest } from './tasks.js';
 import { themeSwitch } from './theme.js';
 import { usageScreen } from './usage.js';
@@ -67,11 +69,16 @@ function route(app, nav, main) {
   // In a narrow window, the links scroll.
   const revealLink = () =>
     nav.querySelector('[aria-current]').scrollIntoView({ block: 'nearest', inline: 'nearest' });
+  let address;
   function show() {
+    if (!Dialog.leave()) {
+      history.pushState(null, '', address);
+      return;
+    }
+    address = location.href;
     const [, path, query = ''] = /^#\/(\w+)(?:\?(.*))?$/s.exec(location.hash) ?? [];
     const name = Object.hasOwn(TITLES, path) ? path : 'keys';
     const signal = leave();
-    document.querySelector('dialog')?.close();
     document.title = `${TITLES[name]} · etcd`;
     for (const [other, link] of Object.entries(links))
       link.ariaCurrent = other === name ? 'page' : null;
@@ -86,6 +93,7 @@ function route(app, nav, main) {
   }
   fill(nav, Object.values(links));
   window.addEventListener('hashchange', show);
+  window.addEventListener('beforeunload', (event) => Dialog.holdsPage && event.preventDefault());
   window.addEventListener('resize', revealLink);
   show();
 }
@@ -104,6 +112,7 @@ async function start() {
     h('main', { tabindex: -1 }),
     toasts(),
   ];
+  const privacy = new Privacy();
   const skip = button('Skip to the content', () => main.focus(), 'skip');
   const top = h(
     'div.top',
@@ -111,7 +120,7 @@ async function start() {
     skip,
     h('span.brand', null, icon('logo'), 'etcd'),
     nav,
-    h('div.row.push.status', null, about, themeSwitch()),
+    h('div.row.push.status', null, about, privacy.element, themeSwitch()),
   );
   fill(document.body, h('header', null, top, banner), main, toast.element);
   let session;
@@ -145,6 +154,7 @@ async function start() {
   );
   const app = {
     api,
+    privacy,
     live: new Live(api),
     canWrite: session.write,
     canManageUsers: session.manage_users,

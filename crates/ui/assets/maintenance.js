@@ -2,20 +2,21 @@
 
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
-import { memberName } from './format.js';
+import { bytes, memberName } from './format.js';
 import { field, note } from './widgets.js';
 
-// Offers the request that `request` returns. Closing the dialog does not cancel it, so its outcome
-// is announced.
-function offer(app, dialog, label, request, outcome) {
+// Offers the operation whose `route`, `body` and `outcome` `describe` returns. Closing the dialog does
+// not cancel it, so its outcome is announced.
+function offer(app, dialog, label, describe) {
   const waiting = h('p.muted', { role: 'status' });
   dialog.append(waiting);
   dialog.offer(
     label,
     async () => {
+      const { route, body, outcome } = describe();
       fill(waiting, 'The operation is in progress, and continues if you close this dialog.');
       try {
-        await app.api.call(...request());
+        await app.api.call(route, body);
       } catch (error) {
         if (dialog.signal.aborted) app.announce(error.message);
         throw error;
@@ -42,13 +43,11 @@ export async function compact(app) {
   await dialog.run(async () => {
     input.value = (await app.api.call('cluster', {}, dialog.signal)).revision;
   });
-  offer(
-    app,
-    dialog,
-    'Compact',
-    () => ['compact', { revision: input.valueAsNumber }],
-    'The history is compacted.',
-  );
+  offer(app, dialog, 'Compact', () => ({
+    route: 'compact',
+    body: { revision: input.valueAsNumber },
+    outcome: 'The history is compacted.',
+  }));
 }
 
 export async function defragment(app) {
@@ -63,27 +62,49 @@ export async function defragment(app) {
   );
   await dialog.run(async () => {
     const { members, leader } = await app.api.call('cluster', {}, dialog.signal);
+    const candidates = members.filter(({ status }) => status);
+    const free = ({ status }) => Math.max(0, status.db_size - status.db_size_in_use);
+    // Of the members that would gain about as much as any, the leader comes last.
+    const gainsMuch = (member) => 2 * free(member) >= Math.max(...candidates.map(free));
+    const rank = (member) => (gainsMuch(member) ? Number(member.id === leader) : 2);
     const option = (member) =>
-      h('option', { value: member.id }, memberName(member), member.id === leader && ' (leader)');
-    fill(select, members.toSorted((a, b) => (a.id === leader) - (b.id === leader)).map(option));
+      h(
+        'option',
+        { value: member.id },
+        memberName(member),
+        member.id === leader && ' (leader)',
+        `: ${bytes(member.status.db_size)}, of which ${bytes(free(member))} free`,
+      );
+    fill(select, candidates.toSorted((a, b) => rank(a) - rank(b) || free(b) - free(a)).map(option));
+    offer(app, dialog, 'Defragment', () => ({
+      route: 'defragment',
+      body: { member: select.value },
+      outcome: `${memberName(members.find(({ id }) => id === select.value))} is defragmented.`,
+    }));
   });
-  offer(
-    app,
-    dialog,
-    'Defragment',
-    () => ['defragment', { member: select.value }],
-    'The member is defragmented.',
-  );
 }
 
-export function disarm(app, member) {
+export function disarm(app) {
+  const affected = h('p');
   const dialog = new Dialog(
-    'Disarm the alarm',
-    h(
-      'p',
-      null,
-      'The cluster accepts writes again when no member has an alarm. If a database is still above its quota, the next write raises the alarm again.',
-    ),
+    'Disarm NOSPACE',
+    affected,
+    note('warn', 'If a database is still above its quota, the next write raises the alarm again.'),
   );
-  offer(app, dialog, 'Disarm', () => ['disarm', { member }], 'The alarm is disarmed.');
+  dialog.run(async () => {
+    const { members, alarms } = await app.api.call('cluster', {}, dialog.signal);
+    const ids = alarms.filter(({ alarm }) => alarm === 'NOSPACE').map(({ member }) => member);
+    if (ids.length === 0) {
+      fill(affected, 'No member has the alarm any more.');
+      dialog.finish();
+      return;
+    }
+    const name = (id) => memberName(members.find((member) => member.id === id) ?? { name: '', id });
+    fill(affected, `This disarms the alarm of ${ids.map(name).sort().join(', ')}.`);
+    offer(app, dialog, 'Disarm', () => ({
+      route: 'disarm',
+      body: { members: ids },
+      outcome: 'The alarm is disarmed.',
+    }));
+  });
 }

@@ -104,8 +104,16 @@ export class Tree {
     this.#current?.focus();
   }
 
+  get isOutdated() {
+    return this.#root.isOutdated;
+  }
+
   reload() {
-    if (this.#root.readsAllKeys) return;
+    if (this.#root.readsAllKeys) {
+      this.#root.isOutdated = !this.#isHeld;
+      this.#draw();
+      return;
+    }
     for (const level of this.#root.open()) this.#stale.add(level);
     this.#reloadStale();
   }
@@ -120,7 +128,10 @@ export class Tree {
   // Reloads the levels whose loaded entries the changes add to or remove from, and flashes the rows
   // of changed keys.
   apply(changes) {
-    if (this.#root.readsAllKeys) return;
+    if (this.#root.readsAllKeys) {
+      if (!this.#isHeld) this.#root.dropDeleted(changes);
+      return;
+    }
     for (const level of this.#root.open()) {
       const known = new Map(level.entries.map((entry) => [entry.key, entry]));
       for (const change of changes.filter(({ key }) => key.startsWith(level.prefix))) {
@@ -239,7 +250,8 @@ export class Tree {
     if (route !== 'search' || error || !isLoaded) return null;
     if (isFilling && readsAllKeys)
       return `Searching: ${plural(keysRead, 'key')} read, ${entries.length} found`;
-    return `${cursor === null ? '' : 'At least '}${plural(entries.length, 'key')}`;
+    const found = `${cursor === null ? '' : 'At least '}${plural(entries.length, 'key')}`;
+    return this.isOutdated ? `${found} before the last changes. Enter searches again.` : found;
   }
 
   #rootState() {

@@ -2,7 +2,7 @@
 
 import { fill, h } from './dom.js';
 import { progressView } from './folder-reports.js';
-import { bytes, number, percent, plural } from './format.js';
+import { bytes, moment, number, percent, plural } from './format.js';
 import { entryLink, shortText } from './heading.js';
 import { showBlanks } from './keyname.js';
 import { frame, tile } from './screen.js';
@@ -14,8 +14,8 @@ const ORDERS = { bytes: 'Size', keys: 'Keys', writes: 'Writes' };
 const NAME_MAX = 80;
 
 // Measures, and shows the progress in `area`. Returns the result; or null if it has failed, which
-// `area` then says.
-export async function measure(app, request, area, signal) {
+// `area` then says. Only the order `writes` needs the history, which is expensive to read.
+export async function measure(app, request, order, area, signal) {
   const stop = new AbortController();
   const progress = progressView('usage');
   fill(
@@ -28,10 +28,14 @@ export async function measure(app, request, area, signal) {
     ),
   );
   try {
-    for await (const line of app.api.stream('usage', request, {
-      signal: AbortSignal.any([signal, stop.signal]),
-    })) {
-      if (line.type === 'usage') return line;
+    for await (const line of app.api.stream(
+      'usage',
+      { ...request, history: order === 'writes' },
+      {
+        signal: AbortSignal.any([signal, stop.signal]),
+      },
+    )) {
+      if (line.type === 'usage') return { ...line, time: Date.now() };
       progress.show(line);
     }
   } catch (error) {
@@ -44,10 +48,21 @@ export async function measure(app, request, area, signal) {
   return null;
 }
 
-// The table of the largest folders and keys below `prefix`, and the switch for its order.
-export function ranking(usage, prefix) {
+export const measuredAt = ({ time, revision }) =>
+  `Measured on ${moment(time)}, at revision ${revision}.`;
+
+// The table of the largest folders and keys below `prefix`, and the switch for its order. That calls
+// `remeasure` for an order that `usage` lacks.
+export function ranking(usage, prefix, firstOrder, remeasure) {
   const element = h('div.usage');
+  const writesHint = usage.writes_since
+    ? `Writes are the puts and deletions in the history, from revision ${usage.writes_since} on. They include deleted keys.`
+    : 'Writes count since the creation of each key. Rank by writes to count those in the history, also of deleted keys.';
   function draw(order) {
+    if (order === 'writes' && !usage.writes_since) {
+      remeasure(order);
+      return;
+    }
     // A row's name leaves out what the row above it in the tree shows.
     const above = [prefix];
     const rows = usage[`by_${order}`].map((row) => {
@@ -84,10 +99,11 @@ export function ranking(usage, prefix) {
         ],
         rows,
       ),
+      h('p.aside', null, writesHint),
     );
   }
-  draw('bytes');
-  return { element, order: choice('Rank by', ORDERS, 'bytes', draw) };
+  draw(firstOrder);
+  return { element, order: choice('Rank by', ORDERS, firstOrder, draw) };
 }
 
 // This screen keeps its result while others are shown.
@@ -105,22 +121,24 @@ export function usageScreen(app) {
     ),
   );
   const restart = latest();
-  async function run() {
-    const usage = await measure(app, { prefix: '' }, content, restart());
-    if (usage) fill(content, report(usage));
+  async function run(order) {
+    const usage = await measure(app, { prefix: '' }, order, content, restart());
+    if (usage) fill(content, report(usage, ranking(usage, '', order, run)));
   }
-  return frame('Usage', button('Measure', run, 'primary'), content);
+  return frame(
+    'Usage',
+    button('Measure', () => run('bytes'), 'primary'),
+    content,
+  );
 }
 
-function report(usage) {
-  const { element, order } = ranking(usage, '');
-  const hint = `At revision ${usage.revision}. Writes count since the creation of each key; each stays in the history until a compaction.`;
+function report(usage, { element, order }) {
   return [
+    h('p.muted', null, measuredAt(usage)),
     usage.restricted && note('plain', 'Only the keys that you may read are counted.'),
     tiles(usage),
     usage.quotas?.prefixes.length > 0 && quotaCard(usage.quotas),
-    usage.total.keys > 0 &&
-      card('Largest folders and keys', order, element, h('p.aside', null, hint)),
+    card('Largest folders and keys', order, element),
   ];
 }
 

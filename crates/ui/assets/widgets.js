@@ -43,13 +43,18 @@ export function failure(error, retry) {
   );
 }
 
-// Stands in for a value that the server has left out as a secret.
+// Stands in for a value that is hidden.
 export function secretNote(value, reveal) {
   return h(
     'div.note.plain',
     null,
     icon('lock'),
-    h('div', null, h('strong', null, 'This value is hidden. '), value.hidden),
+    h(
+      'div',
+      null,
+      h('strong', null, 'This value is hidden. '),
+      value.secret ?? 'The switch “Hide values” is on.',
+    ),
     reveal && button('Reveal', reveal),
   );
 }

@@ -13,7 +13,7 @@ mod traffic;
 
 pub(crate) use auth::{auth, change_auth};
 pub(crate) use busy::busy;
-pub(crate) use diagnostics::examine;
+pub(crate) use diagnostics::Doctor;
 pub(crate) use leases::{lease, leases, revoke};
 pub(crate) use maintenance::{compact, defragment, disarm};
 pub(crate) use overview::{OverviewReceiver, latest};

@@ -85,6 +85,10 @@ impl Error {
         error
     }
 
+    pub(crate) fn lease_not_found() -> Self {
+        Code::NotFound.with_message("The lease has expired or was revoked.")
+    }
+
     /// The error for an RPC that timed out.
     pub(crate) fn timed_out() -> Self {
         client::Error::DeadlineExceeded { connection: None }.into()
@@ -102,8 +106,10 @@ impl From<client::Error> for Error {
             _ if error.is(EtcdError::NoSpace) => Code::Invalid.with_message(
                 "There is no space for this write. The screen Doctor says what to do.",
             ),
-            _ if error.is(EtcdError::UserEmpty) => Code::Denied
-                .with_message("The cluster requires a login. Run etcdctl again with --user."),
+            _ if error.is(EtcdError::LeaseNotFound) => Self::lease_not_found(),
+            _ if error.is(EtcdError::UserEmpty) => Code::Denied.with_message(
+                "The cluster requires a login, which needs a quorum. If etcdctl was given no user, run it again with --user.",
+            ),
             _ if is_denied_watch => Code::Denied.with_message("This user may not watch these keys."),
             GrpcCode::PermissionDenied | GrpcCode::Unauthenticated => {
                 Code::Denied.with_message(format!("The cluster denies this to the user ({error})."))

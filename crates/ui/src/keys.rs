@@ -7,7 +7,7 @@ mod pattern;
 mod value;
 mod write;
 
-pub(crate) use events::{EventsRequest, events};
+pub(crate) use events::{EventsRequest, events, recent};
 pub(crate) use history::history;
 pub(crate) use list::{Depth, count, list};
 pub(crate) use value::{read, value};

@@ -45,6 +45,9 @@ pub struct Options {
     /// The user of the client's password, token or certificate. With it, the web UI can list the
     /// keys of a user who may read only some.
     pub user: Option<String>,
+    /// A client of the same endpoints without the password or token, if there is one. The doctor
+    /// uses it while no login is possible.
+    pub anonymous: Option<Client>,
     /// The timeout for each RPC.
     pub timeout: Duration,
     /// Receives a message about the outcome of each folder operation, which the web UI misses if it
@@ -96,6 +99,7 @@ impl Server {
             () = http::serve(listener, Arc::clone(&app)) => {}
             () = cluster::sample(&client, options.timeout, overview_tx) => {}
             () = cluster::record(&client, overview_rx, traffic_tx) => {}
+            () = app.doctor.monitor(&app.store) => {}
             () = stop => {}
         }
         app.plans.shut_down().await;

@@ -43,16 +43,22 @@ pub(crate) struct Readable {
     cut: bool,
     source: Option<String>,
     kubernetes: Option<TypeMeta>,
-    /// Why `content` and `source` are left out.
-    hidden: Option<&'static str>,
+    /// Why the value may be a secret.
+    secret: Option<&'static str>,
+    /// Whether `content` and `source` are left out.
+    hidden: bool,
 }
 
 impl Readable {
+    pub(crate) fn mark_if_secret(&mut self, key: &[u8], value: &[u8]) {
+        self.secret = secret::reason(key, value, self);
+    }
+
     /// Removes the whole text of a secret. Masking only its fields would miss copies, such as the
     /// one that `kubectl apply` keeps in an annotation.
-    pub(crate) fn hide_if_secret(&mut self, key: &[u8], value: &[u8]) {
-        self.hidden = secret::reason(key, value, self);
-        if self.hidden.is_some() {
+    pub(crate) fn hide_if_secret(&mut self) {
+        self.hidden = self.secret.is_some();
+        if self.hidden {
             self.content.clear();
             self.source = None;
         }
@@ -81,7 +87,7 @@ pub(crate) fn render(value: &[u8]) -> Readable {
     let is_truncated = content.len() > CONTENT_BYTES_MAX;
     content.truncate(truncate_to_bytes(&content, CONTENT_BYTES_MAX).len());
     let source = text.filter(|text| text.len() <= CONTENT_BYTES_MAX).map(str::to_owned);
-    Readable { kind, content, cut: is_truncated, source, kubernetes, hidden: None }
+    Readable { kind, content, cut: is_truncated, source, kubernetes, secret: None, hidden: false }
 }
 
 /// The bytes as a string, if they are UTF-8 with no control characters other than those common in

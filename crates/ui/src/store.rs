@@ -1,6 +1,7 @@
 //! Reading the cluster's keys: the client, the ranges that its user may read, and scans over them.
 
 mod end_estimator;
+mod replay;
 mod scan;
 mod span;
 
@@ -9,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use client::auth::PermissionType;
 use client::{Client, GetResponse, ResponseHeader};
-use futures_util::future::try_join_all;
+use futures_util::future::{select_ok, try_join_all};
 use parking_lot::Mutex;
 
 use crate::error::{Code, Result};
+pub(crate) use replay::Changes;
 pub(crate) use scan::{Fields, Scan};
 pub(crate) use span::KeySpan;
 
@@ -79,6 +81,18 @@ impl Store {
             );
         }
         Ok(spans)
+    }
+
+    /// Queries all endpoints, and returns the first success.
+    pub(crate) async fn first_success<T, E, F>(&self, query: impl Fn(String) -> F) -> Option<T>
+    where
+        F: Future<Output = Result<T, E>>,
+    {
+        let calls: Vec<_> = self.client.endpoints().into_iter().map(query).map(Box::pin).collect();
+        if calls.is_empty() {
+            return None;
+        }
+        Some(select_ok(calls).await.ok()?.0)
     }
 
     /// Whether a scan may open a stream now; if so, the stream is counted.

@@ -3,18 +3,19 @@
 //! [`measure`] reads every key with its value, at one revision, and keeps only sums.
 
 mod largest;
+mod writes;
 
 use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::Client;
-use futures_util::future::select_ok;
 pub use metrics::quotas::{Amount, PrefixQuota, Quotas};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::largest::TopUsage;
+use self::writes::Writes;
 use crate::error::{Code, Error, Result};
 use crate::reply::Sink;
 use crate::store::{Fields, KeySpan, Scan, Store};
@@ -37,6 +38,8 @@ pub struct Request {
     pub depth: usize,
     /// The rows of each ranking, up to [`ROWS_MAX`].
     pub rows: usize,
+    /// Whether the writes are counted in the history. This makes a member send all of it.
+    pub history: bool,
 }
 
 /// The sums over some keys.
@@ -46,8 +49,8 @@ pub struct Sums {
     pub keys: u64,
     /// The bytes of their names and current values.
     pub bytes: u64,
-    /// How often they were written since their creation. Each write stays in the database until a
-    /// compaction.
+    /// How often they were written since their creation. With [`Request::history`], the puts and
+    /// deletions that are not compacted, also of keys that no longer exist.
     pub writes: u64,
 }
 
@@ -97,6 +100,8 @@ pub struct Usage {
     pub revision: i64,
     /// Whether keys were left out because the user may not read them.
     pub restricted: bool,
+    /// With [`Request::history`], the first revision whose writes are counted.
+    pub writes_since: Option<i64>,
     /// The sums over all keys that were read.
     pub total: Sums,
     /// `None` if no member has reported its status.
@@ -113,7 +118,7 @@ pub struct Usage {
 }
 
 /// Measures the keys with a prefix. `timeout` and `user` are those of [`Options`](crate::Options).
-/// `progress` receives the number of keys that were read, and the total.
+/// `progress` receives the number of keys and revisions that were read, and the total.
 ///
 /// # Errors
 /// A message for the user, if the cluster does not respond, denies access to the keys, or compacts
@@ -134,6 +139,8 @@ pub(crate) struct UsageRequest {
     prefix: Base64,
     depth: Option<usize>,
     limit: Option<usize>,
+    #[serde(default)]
+    history: bool,
 }
 
 /// Handles the `usage` route.
@@ -142,6 +149,7 @@ pub(crate) async fn stream(store: &Store, request: UsageRequest, sink: &Sink) ->
         prefix: request.prefix.0,
         depth: request.depth.unwrap_or(DEPTH_MAX),
         rows: request.limit.unwrap_or(DEFAULT_ROWS),
+        history: request.history,
     };
     let progress = |done: u64, total: u64| {
         sink.try_send_line(
@@ -169,19 +177,38 @@ async fn read(
             }
             counted => (vec![prefix_span], false, counted?),
         };
-    progress(0, count);
+    let revisions = if request.history { revision.unsigned_abs() } else { 0 };
+    progress(0, revisions + count);
     // The database file is measured before the scan, so that its size corresponds to the revision.
     let file = file(store).await;
     let quotas = quotas(store, &spans, request.rows).await;
 
+    let mut history = None;
+    if request.history {
+        let reached = |revision: i64| progress(revision.unsigned_abs(), revisions + count);
+        let counting = Writes::count(store, &spans, revision, reached);
+        history = Some(counting.await.map_err(explain_compaction)?);
+    }
     let mut top_usage = TopUsage::new(request);
     let mut scan = Scan::new(store, spans, Fields::All, revision);
     let mut keys_read = 0;
     while let Some(keys) = scan.next().await.map_err(explain_compaction)? {
-        keys.iter().for_each(|kv| top_usage.add(kv));
+        for kv in &keys {
+            let mut writes = kv.version.unsigned_abs();
+            if let Some(history) = &mut history {
+                add_deleted_keys(&mut top_usage, history, Some(&kv.key));
+                writes = history.take(&kv.key);
+            }
+            let bytes = (kv.key.len() + kv.value.len()) as u64;
+            top_usage.add(&kv.key, Sums { keys: 1, bytes, writes });
+        }
         keys_read += keys.len() as u64;
-        progress(keys_read, count);
+        progress(revisions + keys_read, revisions + count);
     }
+    if let Some(history) = &mut history {
+        add_deleted_keys(&mut top_usage, history, None);
+    }
+    let writes_since = history.map(|history| history.since);
     let (total, [by_bytes, by_keys, by_writes]) = top_usage.finish();
 
     let has_all_keys = request.prefix.is_empty() && !restricted;
@@ -189,7 +216,24 @@ async fn read(
         let overhead = (file.size - file.free).saturating_sub(total.bytes);
         File { history_and_overhead: if has_all_keys { Some(overhead) } else { None }, ..file }
     });
-    Ok(Usage { revision, restricted, total, file, quotas, by_bytes, by_keys, by_writes })
+    Ok(Usage {
+        revision,
+        restricted,
+        writes_since,
+        total,
+        file,
+        quotas,
+        by_bytes,
+        by_keys,
+        by_writes,
+    })
+}
+
+/// Adds the keys before `end` that only the history has.
+fn add_deleted_keys(top_usage: &mut TopUsage, history: &mut Writes, end: Option<&Bytes>) {
+    while let Some((key, writes)) = history.take_first_before(end) {
+        top_usage.add(&key, Sums { writes, ..Sums::default() });
+    }
 }
 
 struct KeyCount {
@@ -211,24 +255,12 @@ async fn count(store: &Store, spans: &[KeySpan]) -> Result<KeyCount> {
     Ok(KeyCount { revision, count: keys })
 }
 
-/// Queries all endpoints, and returns the first success.
-async fn first_success<T, E, F>(store: &Store, query: impl Fn(String) -> F) -> Option<T>
-where
-    F: Future<Output = Result<T, E>>,
-{
-    let calls: Vec<_> = store.client.endpoints().into_iter().map(query).map(Box::pin).collect();
-    if calls.is_empty() {
-        return None;
-    }
-    Some(select_ok(calls).await.ok()?.0)
-}
-
 /// The database file of the member that responds first.
 async fn file(store: &Store) -> Option<File> {
     let query = |endpoint: String| async move {
         store.client.status(&endpoint).await.map(|status| (endpoint, status))
     };
-    let (endpoint, status) = first_success(store, query).await?;
+    let (endpoint, status) = store.first_success(query).await?;
     let bytes = |bytes| u64::try_from(bytes).unwrap_or_default();
     Some(File {
         endpoint,
@@ -243,7 +275,7 @@ async fn file(store: &Store) -> Option<File> {
 async fn quotas(store: &Store, spans: &[KeySpan], rows: usize) -> Option<Quotas> {
     let query =
         |endpoint: String| async move { store.client.http(&endpoint, "/metrics", None).await };
-    let response = first_success(store, query).await?;
+    let response = store.first_success(query).await?;
     let mut quotas =
         Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&response.body)))?;
     quotas.prefixes.retain(|quota| {

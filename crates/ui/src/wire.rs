@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use serde::ser::SerializeStruct as _;
@@ -45,7 +46,7 @@ impl Serialize for Key {
     }
 }
 
-/// The ID of a member, cluster or lease. It is serialised as a hexadecimal string, because
+/// The ID of a member or cluster. It is serialised as a hexadecimal string, because
 /// JavaScript's numbers have 53 bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
@@ -69,6 +70,43 @@ impl Serialize for Id {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
+}
+
+/// The ID of a lease, spelled as by etcdctl: Go's `%016x` of a signed number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct LeaseId(pub(crate) i64);
+
+impl TryFrom<String> for LeaseId {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let id = i64::from_str_radix(&text, 16);
+        id.map(Self).map_err(|_| "a lease must be a hexadecimal number")
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.0 < 0 { "-" } else { "" };
+        write!(f, "{sign}{:01$x}", self.0.unsigned_abs(), 16 - sign.len())
+    }
+}
+
+impl Serialize for LeaseId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// Identifies a list of byte strings by 144 bits of their SHA-256 hash, in base64.
+pub(crate) fn digest<'a>(parts: impl IntoIterator<Item = &'a Bytes>) -> String {
+    let mut context = Context::new(&SHA256);
+    for part in parts {
+        context.update(&(part.len() as u64).to_be_bytes());
+        context.update(part);
+    }
+    BASE64.encode(&context.finish().as_ref()[..18])
 }
 
 /// Returns bytes as text without unprintable characters, so that it is safe on a page and in a

@@ -94,7 +94,7 @@ impl<D: Disk> Member<D> {
                 self.apply(entry)?;
             }
             self.reads.append(&mut ready.read_states);
-            // A new member refuses a snapshot that does not list it, so take one after a change.
+            // A new member that runs etcd-io/raft needs a snapshot that lists it.
             let needs_snapshot = has_conf_change(&ready.committed_entries);
             self.node.advance(ready);
 

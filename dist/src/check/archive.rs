@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::{chroot, expect_text, smoke_test};
-use crate::binaries::{BINARY_NAMES, Binaries};
+use crate::binaries::{BINARY_NAMES, Binaries, PROFILED_BINARY};
 use crate::command::{output, tool};
 use crate::release::{CHECKSUMS, Release};
 use crate::{Result, archive, files};
@@ -21,6 +21,8 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
     for (file, text) in [
         ("README-etcdctl.md", "## etcdctl lease grant"),
         ("README-etcdutl.md", "--bump-revision"),
+        ("systemd/etcd-backup.service", "ExecStart=/usr/local/bin/etcdutl"),
+        ("systemd/production.env", "BACKUP_STORE="),
         ("Documentation/getting-started/install.md", CHECKSUMS),
         ("NOTICE", "The etcd Authors"),
         ("THIRD-PARTY-LICENSES", "rustls@"),
@@ -29,6 +31,9 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
         expect_text(&files::read(&dir.join(file))?, text)?;
     }
     BINARY_NAMES.iter().try_for_each(|program| separate_symbols(&dir, program))?;
+    if binaries.is_static() {
+        expect_text(&sections(&dir, PROFILED_BINARY)?, ".debug_frame")?;
+    }
     if !binaries.arch.is_native() {
         return Ok(());
     }
@@ -39,14 +44,22 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
     })
 }
 
+fn sections(dir: &Path, file: &str) -> Result<String> {
+    output(tool("readelf", dir).args(["--wide", "--sections", file]))
+}
+
 fn separate_symbols(dir: &Path, program: &str) -> Result {
-    let sections = |file: &str| output(tool("readelf", dir).args(["--wide", "--sections", file]));
-    let stripped = sections(program)?;
-    if stripped.contains(".symtab") {
+    let stripped = sections(dir, program)?;
+    let is_profiled = program == PROFILED_BINARY;
+    if stripped.contains(if is_profiled { ".debug_info" } else { ".symtab" }) {
         return Err(format!("{program} is not stripped"));
     }
+    if is_profiled {
+        expect_text(&stripped, ".symtab")?;
+        expect_text(&stripped, ".eh_frame")?;
+    }
     expect_text(&stripped, ".gnu_debuglink")?;
-    expect_text(&sections(&format!("{program}.debug"))?, ".symtab")
+    expect_text(&sections(dir, &format!("{program}.debug"))?, ".symtab")
 }
 
 /// Runs the binaries in a root without libraries, `/etc`, `/dev` or `/proc`.

@@ -12,7 +12,7 @@ use crate::namespace::IMAGE;
 use crate::{Result, TIMEOUT, ensure, expect_text};
 
 /// Invalid values, and the error that Helm prints for each.
-const INVALID_VALUES: [(&str, &str); 26] = [
+const INVALID_VALUES: [(&str, &str); 27] = [
     ("replicas=2", "replicas must be odd: 2 members survive no more failures than 1"),
     ("replicas=0", "replicas"),
     ("replica=3", "has no value replica."),
@@ -34,6 +34,7 @@ const INVALID_VALUES: [(&str, &str); 26] = [
     ("auth.enabled=true,auth.jwtSecret=a", "needs auth.token=jwt"),
     ("tls.issuerRef.name=a", "needs tls.client.enabled or tls.peer.enabled"),
     ("backup.store=s3://a", "needs backup.enabled"),
+    ("backup.enabled=true,backup.replicas=2", "need an S3 store"),
     ("restore.at=latest", "only for `helm template --is-upgrade`"),
     ("podSecurityContext.enabled=true", "is a value of Bitnami's chart"),
     ("settings.force-new-cluster=true", "would make a cluster of each pod"),
@@ -111,7 +112,8 @@ pub(crate) fn file(name: &str) -> String {
 
 pub(crate) fn check() -> Result {
     let bitnami = format!("--values={}/values-bitnami.yaml", chart());
-    for flag in ["--set=replicas=3", &file("secure"), &file("rest"), &bitnami] {
+    let production = format!("--values={}/values-production.yaml", chart());
+    for flag in ["--set=replicas=3", &file("secure"), &file("rest"), &bitnami, &production] {
         helm(&["lint", "--strict", flag])?;
     }
     expect_text(&helm(&["template"])?, &format!("{IMAGE}:{}", env!("CARGO_PKG_VERSION")))?;

@@ -68,8 +68,8 @@ fn changes(observations: &Observations) -> Changes<'_> {
 }
 
 fn is_etcd_metric(series: &str) -> bool {
-    let is_ours =
-        series.starts_with("etcd_server_scrub_") || series == "etcd_log_dropped_lines_total";
+    let is_ours = series.starts_with("etcd_server_scrub_")
+        || ["etcd_log_dropped_lines_total", "etcd_server_disk_available_bytes"].contains(&series);
     (series.starts_with("etcd_") && !is_ours) || series.starts_with("os_fd_")
 }
 

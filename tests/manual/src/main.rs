@@ -29,9 +29,10 @@ type Result<T = ()> = std::result::Result<T, String>;
 
 const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
 /// The pages in `docs` whose shell blocks must all be run, or marked. Each group is one case.
-const PAGES: [&[&str]; 8] = [
+const PAGES: [&[&str]; 9] = [
     &["getting-started/backup-and-restore.md"],
     &["getting-started/cluster.md"],
+    &["getting-started/production.md"],
     &[
         "tasks/runbooks.md",
         "tasks/replace-member.md",

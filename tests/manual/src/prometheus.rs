@@ -55,7 +55,12 @@ pub(crate) fn start(machines: &Machines, configuration: &str) -> Result {
 
 /// Waits until an alert's condition holds. It need not have held long enough to fire.
 pub(crate) fn await_alert(machines: &Machines, alert: &str) -> Result {
-    machines.eventually(&query_command(&format!("ALERTS{{alertname=\"{alert}\"}}"))).map(drop)
+    await_series(machines, &format!("ALERTS{{alertname=\"{alert}\"}}"))
+}
+
+/// Waits until a query has a result.
+pub(crate) fn await_series(machines: &Machines, query: &str) -> Result {
+    machines.eventually(&query_command(query)).map(drop)
 }
 
 /// Waits until the condition of no alert holds whose name matches this regular expression.

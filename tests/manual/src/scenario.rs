@@ -1,9 +1,10 @@
 //! The steps of the scenario. They back up one member, take one cluster from the tutorial through
-//! each runbook to the recipes, and migrate an etcd cluster.
+//! each runbook to the recipes, migrate an etcd cluster, and set one up for production.
 
 mod backup;
 mod examples;
 mod migration;
+mod production;
 mod runbooks;
 
 use crate::machines::{MEMBERS, Machines};
@@ -13,7 +14,7 @@ use crate::{Result, prometheus};
 type Step = fn(&mut Reader<'_>, &Machines) -> Result;
 
 /// Each step begins in a new shell, with the cluster that the one before has left.
-pub(crate) const STEPS: [(&str, Step); 25] = [
+pub(crate) const STEPS: [(&str, Step); 27] = [
     ("back up, break and restore one member", backup::run),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
@@ -39,6 +40,8 @@ pub(crate) const STEPS: [(&str, Step); 25] = [
     ("the doctor and the shadow", migration::run_doctor_and_shadow),
     ("replace the members, and go back", migration::migrate_and_roll_back),
     ("close the way back", migration::finalize_migration),
+    ("a cluster for production", production::set_up),
+    ("its backup process is killed", production::lose_the_backup_process),
 ];
 
 /// The number of keys below `/kept/`, which every runbook must preserve.

@@ -26,6 +26,8 @@ pub mod injection;
 #[cfg(feature = "kv")]
 pub mod kv;
 mod listener;
+#[cfg(feature = "disk")]
+pub mod power_failures;
 pub mod process;
 mod program;
 mod request;

@@ -70,6 +70,10 @@ func reason(server *harness.Server) string {
 			}
 			continue
 		}
+		// etcd has this message for any failed start.
+		if one.Msg == "discovery failed" {
+			one.Msg = "failed to start"
+		}
 		if one.Msg == "failed to verify flags" || one.Level == "fatal" || one.Level == "error" || one.Level == "panic" {
 			last = fmt.Sprintf("%s %s: %s", one.Level, one.Msg, one.Error)
 		}

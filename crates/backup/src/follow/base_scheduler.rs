@@ -130,6 +130,7 @@ impl<'a, 'session> BaseScheduler<'a, 'session> {
                     request_reason: self.history.new_snapshot_reason.take(),
                 });
             }
+            self.history.is_taking_base.set(pending_snapshot.is_some());
             if let Some(PendingSnapshot { transfer, revision_max, .. }) = pending_snapshot {
                 let uploaded = match transfer.as_mut().await {
                     Ok(completed)
@@ -271,9 +272,7 @@ impl<'a, 'session> BaseScheduler<'a, 'session> {
         // A watch does not report RBAC changes, and only a snapshot contains the password hashes.
         // Outages are reported by the probes.
         let auth = client.auth_status().await.ok()?;
-        let has_changed = auth.auth_revision != base_snapshot.auth_revision
-            || auth.enabled != base_snapshot.auth_enabled;
-        if has_changed { Some("users or roles have changed") } else { None }
+        if base_snapshot.has_auth_state(&auth) { None } else { Some("users or roles have changed") }
     }
 }
 

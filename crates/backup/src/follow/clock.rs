@@ -116,6 +116,11 @@ impl Clock {
         self.has_response.get() && self.cluster_revision() <= revision
     }
 
+    /// The last probe, unless it has failed.
+    pub(super) fn last_probe(&self) -> Option<Probe> {
+        self.has_response.get().then(|| self.newest.get())
+    }
+
     fn add(&self, observed: RestorePoint) {
         let mut observations = self.observations.borrow_mut();
         let has_capacity = observations.len() < OBSERVATIONS_MAX;
@@ -135,11 +140,15 @@ impl Clock {
 
     /// The last time at which no revision after this one existed. Earlier revisions are forgotten.
     pub(super) fn current_until(&self, revision: i64) -> Nanos {
+        self.forget_before(revision);
+        self.observations.borrow()[0].current_until
+    }
+
+    pub(super) fn forget_before(&self, revision: i64) {
         let mut observations = self.observations.borrow_mut();
         while observations.get(1).is_some_and(|next| next.revision <= revision) {
             observations.pop_front();
         }
-        observations[0].current_until
     }
 
     /// The first time at which a revision is known to have existed, given that it has arrived by

@@ -37,7 +37,7 @@ pub(super) async fn run(context: Context<'_>) -> Infallible {
 /// Waits until `next_run_at`, and until the process has a healthy timeline. Sets `next_run_at` for
 /// the next run.
 async fn next_run(
-    Context { options, writer, status }: Context<'_>,
+    Context { options, writer, status, .. }: Context<'_>,
     next_run_at: &mut Instant,
 ) -> TimelineId {
     let ages =
@@ -57,7 +57,7 @@ async fn next_run(
 }
 
 async fn prune_loop(context: Context<'_>) -> Infallible {
-    let Context { options, writer, status } = context;
+    let Context { options, writer, status, .. } = context;
     let Some(retention) = options.retention else { return std::future::pending().await };
     let mut next_run_at = Instant::now();
     let mut last_pruned_timeline = None;

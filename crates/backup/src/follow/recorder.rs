@@ -28,6 +28,8 @@ use crate::{Error, Nanos, RestorePoint, Result, Revision, TimelineId, now};
 const SEGMENT_BYTES: usize = 4 << 20;
 /// How many leases are looked up at a time.
 const LOOKUPS_MAX: usize = 64;
+/// A flush that is this late shows that the process may have been frozen.
+const FREEZE_MIN: Duration = Duration::from_secs(1);
 
 /// What the recorder has written.
 #[derive(Clone, Copy, Debug)]
@@ -107,13 +109,18 @@ impl<'a> Recorder<'a> {
         while stalled_for < history.read_timeout() {
             let is_behind = self.head.restore_point.revision < self.clock.cluster_revision();
             let responses = revision_stream.responses;
-            self.collect(revision_stream, Instant::now() + interval).await?;
+            let deadline = Instant::now() + interval;
+            self.collect(revision_stream, deadline).await?;
+            let was_frozen = deadline.elapsed() >= FREEZE_MIN;
             let is_stalled = is_behind
                 && self.segment.revisions.is_empty()
                 && revision_stream.responses == responses;
             stalled_for = if is_stalled { stalled_for + interval } else { Duration::ZERO };
             self.write_segment().await?;
-            self.update_head().await?;
+            if history.is_taking_base.get() {
+                self.heartbeat.reset();
+            }
+            self.update_head(was_frozen).await?;
         }
         Err(history.record_stall())
     }
@@ -198,8 +205,9 @@ impl<'a> Recorder<'a> {
     }
 
     /// Writes the head if it has changed, or if its heartbeat deadline must be set, extended or
-    /// cleared.
-    async fn update_head(&mut self) -> Result {
+    /// cleared. Otherwise it checks now and then that no spare has taken over: at once after a
+    /// freeze, and always in a directory, where a read costs nothing.
+    async fn update_head(&mut self, was_frozen: bool) -> Result {
         let monotonic_now = Instant::now();
         let is_current = self.clock.is_confirmed_current(self.head.restore_point.revision);
         let has_deadline = self.writer_info.heartbeat_deadline != 0;
@@ -213,7 +221,10 @@ impl<'a> Recorder<'a> {
             self.writer_info.heartbeat_deadline =
                 if is_current { now().saturating_add(interval) } else { 0 };
             self.write_head(Some(self.writer_info.clone())).await?;
-        } else if self.heartbeat.take_owner_check(monotonic_now) {
+        } else if self.heartbeat.take_owner_check(monotonic_now)
+            || was_frozen
+            || self.context.writer.store.is_directory()
+        {
             match self.context.writer.check_owner().await {
                 // A write is retried and reported until the store works again.
                 Err(Error::Store { .. }) => self.is_head_outdated = true,

@@ -57,6 +57,18 @@ impl RevisionStream {
         }
     }
 
+    /// The number of the revision that [`Self::next`] returns.
+    pub(super) fn next_number(&self) -> i64 {
+        let first = self.assembler.complete_revisions.front();
+        first.map_or(self.assembler.next, |revision| revision.number)
+    }
+
+    /// Makes [`Self::next`] return its last revisions again.
+    pub(super) fn put_back(&mut self, mut revisions: VecDeque<Revision>) {
+        revisions.append(&mut self.assembler.complete_revisions);
+        self.assembler.complete_revisions = revisions;
+    }
+
     /// Whether a compaction has ended the stream by removing only the next expected revision.
     pub(super) fn is_only_next_compacted(&self) -> bool {
         self.assembler.compact_revision.checked_sub(1) == Some(self.assembler.next)

@@ -1,8 +1,8 @@
 //! Starts a session: continues the newest timeline if the cluster still has its last revision, or
 //! begins another.
 //!
-//! Taking ownership of a store makes the previous owner exit. The first session is therefore
-//! read-only until its preflight checks pass.
+//! A process is read-only until its preflight checks pass. It then claims the store, unless the
+//! owner is at work, in which case the session is that of a spare.
 
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::members::{self, Member, MemberStatus, Probe};
 use super::revision_stream::RevisionStream;
-use super::{Context, FollowOptions, STALL_TIMEOUT, is_fatal, member_hashes, stalled};
+use super::{Context, FollowOptions, STALL_TIMEOUT, election, is_fatal, member_hashes, stalled};
 use crate::discontinuity::write_reason;
 use crate::encryption::check_recipients;
 use crate::format::{Head, MaintenanceState};
@@ -37,6 +37,9 @@ pub(super) struct SessionHistory {
     pub(super) discontinuity: Option<Discontinuity>,
     /// Why later points need another base.
     pub(super) new_snapshot_reason: Cell<Option<&'static str>>,
+    /// Whether a base is in progress, or the pause after it. The head is then written at each
+    /// flush, so that the spares know that the owner works.
+    pub(super) is_taking_base: Cell<bool>,
     /// The last part of a base that this process has written, or whose checksum it has checked.
     pub(super) last_checked_part: Cell<Option<ObjectName>>,
     /// When the next hash check is due.
@@ -125,7 +128,7 @@ impl SessionStart {
         newest_timeline: Option<TimelineId>,
         history: &SessionHistory,
     ) -> Result<Self> {
-        let Context { options, writer, .. } = context;
+        let Context { options, writer, election, .. } = context;
         let clusters =
             newest_timeline.map(|id| id.cluster).into_iter().chain(options.accepted_cluster);
         let mut members = members::probe_endpoints(options, &Vec::from_iter(clusters)).await?;
@@ -135,8 +138,7 @@ impl SessionStart {
             Some(id) => Some(Timeline::load_recent(writer.store, id).await?),
             None => None,
         };
-        let has_other_writer = !writer.has_claimed_store()
-            && previous.as_ref().is_some_and(Timeline::has_active_writer);
+        let has_other_writer = has_other_writer(context, previous.as_ref(), &members).await;
         if !writer.has_claimed_store() {
             check_takeover(context, previous.as_ref(), &members, has_other_writer).await?;
         }
@@ -164,21 +166,23 @@ impl SessionStart {
         let MemberStatus { offset_bounds, storage_version } = member.status().await?;
         check_storage_version(&storage_version, previous.as_ref(), history);
         let connections = Connections { source, member, offset_bounds };
-        let start = match previous {
-            Some(timeline) if history.discontinuity.is_none() => {
-                Self::resume(context, connections, timeline, history, has_other_writer).await?
+        // Only the operator's flag replaces an owner that is at work, and only at startup.
+        let may_start_timeline = !has_other_writer
+            || (!election.has_joined()
+                && options.accepted_cluster == Some(connections.member.probe.cluster));
+        let start = match (previous, &history.discontinuity) {
+            (Some(timeline), None) => {
+                Self::resume(context, connections, timeline, history, has_other_writer).await
             }
-            previous => Self::start_timeline(context, connections, previous, history).await?,
+            (Some(_), Some(cause)) if !may_start_timeline => Err(cause.clone().into()),
+            (previous, _) => Self::start_timeline(context, connections, previous, history).await,
         };
-        if has_other_writer {
-            warn!("taking over from a follower that was at work");
-        }
-        Ok(start)
+        if may_start_timeline { start } else { start.map_err(leave_to_owner) }
     }
 
     /// `has_other_writer` says that another backup process seems to be writing to the timeline.
     async fn resume(
-        context @ Context { options, writer, .. }: Context<'_>,
+        context @ Context { options, writer, election, .. }: Context<'_>,
         Connections { source, member, offset_bounds }: Connections,
         timeline: Timeline,
         history: &SessionHistory,
@@ -190,7 +194,9 @@ impl SessionStart {
         // apart.
         let check_other_writer = |error| match error {
             Error::Discontinuity(reason)
-                if has_other_writer && options.accepted_cluster != Some(probe.cluster) =>
+                if has_other_writer
+                    && !election.has_joined()
+                    && options.accepted_cluster != Some(probe.cluster) =>
             {
                 Error::OtherCluster(format!(
                     "another follower seems to be at work on the store, and this cluster does not continue its backup: \
@@ -207,10 +213,8 @@ impl SessionStart {
         let has_index_offset =
             timeline.head.as_ref().is_some_and(|head| head.index_offset.is_some());
         let is_same_raft_log = has_index_offset && !timeline.has_new_raft_log(*offset_bounds.end());
-        // Storing the first base snapshot may outlast a session, or even the process.
-        let awaits_base =
-            is_same_raft_log && timeline.base_snapshots.is_empty() && timeline.problems.is_empty();
-        let (mut head, fingerprint) = recover_head(writer.store, &timeline, awaits_base).await?;
+        let (mut head, fingerprint) =
+            recover_head(writer.store, &timeline, is_same_raft_log).await?;
         let last = LastRevision {
             revision: head.restore_point.revision,
             fingerprint: &fingerprint,
@@ -220,13 +224,8 @@ impl SessionStart {
             .await
             .map_err(check_other_writer)?;
         head.index_offset = Some(*offset_bounds.start());
-        if let Some(stored_head) = &timeline.head
-            && !writer.has_claimed_store()
-        {
-            // The directory of the timeline may have other permissions than the store.
-            writer.store.put(&id.path(ObjectName::Head), stored_head).await?;
-            writer.claim(Some(stored_head.maintenance)).await?;
-            write_first_head(context, id, stored_head).await?;
+        if !writer.has_claimed_store() && !has_other_writer {
+            claim_timeline(context, &timeline).await?;
         }
         Ok(Self { member, revision_stream, timeline, head, is_same_raft_log })
     }
@@ -267,7 +266,8 @@ impl SessionStart {
                     .as_ref()
                     .map_or_else(MaintenanceState::default, |head| head.maintenance)
             });
-            writer.claim(previous_owner).await?;
+            election::check_unclaimed(writer.store, previous.as_ref()).await?;
+            claim(context, previous.as_ref(), previous_owner).await?;
         }
         write_first_head(context, id, &head).await?;
         match previous {
@@ -288,9 +288,61 @@ impl SessionStart {
     }
 }
 
-/// Runs the preflight checks before this process takes ownership of the store.
+/// Whether another process owns the store, and is to keep it.
+async fn has_other_writer(
+    Context { writer, election, .. }: Context<'_>,
+    newest: Option<&Timeline>,
+    members: &[Member],
+) -> bool {
+    let Some(timeline) = newest.filter(|_| !writer.has_claimed_store()) else { return false };
+    let owes_write = members.iter().any(|member| election::owes_write(timeline, member.probe));
+    // An earlier claim of this process may have succeeded after all.
+    election.has_working_owner(timeline, owes_write) && writer.check_owner().await.is_err()
+}
+
+/// Only the owner begins a timeline. What a spare takes for a gap may be its own lag.
+pub(super) fn leave_to_owner(error: Error) -> Error {
+    match error {
+        Error::Discontinuity(cause) => {
+            Error::NotOwner(format!("this spare cannot continue the timeline: {cause}"))
+        }
+        error => error,
+    }
+}
+
+/// Claims the store to continue its newest timeline, which must have a head.
+pub(super) async fn claim_timeline(context: Context<'_>, timeline: &Timeline) -> Result {
+    let store = context.writer.store;
+    let stored_head = timeline.head.as_ref().expect("the head was recovered");
+    election::check_unclaimed(store, Some(timeline)).await?;
+    // The directory of the timeline may have other permissions than the store.
+    store.put(&timeline.id.path(ObjectName::Head), stored_head).await?;
+    claim(context, Some(timeline), Some(stored_head.maintenance)).await?;
+    write_first_head(context, timeline.id, stored_head).await
+}
+
+async fn claim(
+    Context { writer, election, .. }: Context<'_>,
+    newest: Option<&Timeline>,
+    previous_owner: Option<MaintenanceState>,
+) -> Result {
+    writer.claim(previous_owner).await?;
+    election.join();
+    // Until the claim, another process was free to begin a timeline.
+    election::check_newest(writer.store, newest).await
+}
+
+pub(super) fn other_recipients() -> Error {
+    Error::Rejected(
+        "another follower seems to be at work on the store, with other recipients. Correct --recipient, \
+         or stop that follower first to change the keys"
+            .to_owned(),
+    )
+}
+
+/// Runs the preflight checks before this process becomes the owner or a spare.
 async fn check_takeover(
-    Context { options, writer, .. }: Context<'_>,
+    Context { options, writer, election, .. }: Context<'_>,
     previous: Option<&Timeline>,
     members: &[Member],
     has_other_writer: bool,
@@ -301,13 +353,12 @@ async fn check_takeover(
         && base_snapshot.recipients != recipients
     {
         if has_other_writer {
-            return Err(Error::Rejected(
-                "another follower seems to be at work on the store, with other recipients. Correct --recipient, \
-                 or stop that follower first to change the keys"
-                    .to_owned(),
-            ));
+            return Err(other_recipients());
         }
         warn_recipients_changed(&base_snapshot.recipients, &recipients);
+    }
+    if election.has_joined() {
+        return Ok(());
     }
     match try_snapshot(options, members).await {
         Err(error) if has_other_writer || is_fatal(&error) => return Err(error),
@@ -385,11 +436,14 @@ async fn try_snapshot(options: &FollowOptions, members: &[Member]) -> Result {
 
 /// Finds the end of a timeline, and its fingerprint. After a kill, the stored head may lack the
 /// last segment or base.
-async fn recover_head(
+pub(super) async fn recover_head(
     store: &Store,
     timeline: &Timeline,
-    awaits_base: bool,
+    is_same_raft_log: bool,
 ) -> Result<(Head, Vec<u8>)> {
+    // Storing the first base snapshot may outlast a session, or even the process.
+    let awaits_base =
+        is_same_raft_log && timeline.base_snapshots.is_empty() && timeline.problems.is_empty();
     let point = timeline.end();
     let base_snapshot = timeline.bases_for(point.revision).next();
     let is_restorable = base_snapshot.is_some() || awaits_base;

@@ -3,15 +3,22 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use metrics::backups::{BackupReport, VerificationState};
 use prometheus::core::Collector;
-use prometheus::{Gauge, IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, Opts, Registry};
 
 use super::FollowOptions;
 use crate::time::between;
-use crate::{BaseSnapshot, Error, Nanos, Pruned, RestorePoint, TimelineId, now};
+use crate::verification::Verification;
+use crate::{BaseSnapshot, Error, Nanos, Pruned, RestorePoint, TimelineId, VerificationKind, now};
 
 /// How much time a healthy backup process may lose to an election or a slow write.
 const HEALTH_GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+/// The highest age of a healthy backup that is written once in each `cycle`.
+pub(super) fn age_max(cycle: Duration) -> Duration {
+    cycle.saturating_mul(3).saturating_add(HEALTH_GRACE_PERIOD)
+}
 
 /// The values of the label `kind`.
 #[derive(Clone, Copy)]
@@ -32,6 +39,8 @@ const FAILURE_LABELS: [&str; 8] =
 #[derive(Default)]
 struct State {
     timeline: Option<TimelineId>,
+    /// Whether this process owns the store, as far as it knows.
+    is_active: bool,
     /// The newest stored revision. Probes advance its `current_until` while the cluster stays at
     /// it.
     last_stored: RestorePoint,
@@ -45,6 +54,30 @@ struct State {
     /// Why the last write failed. A successful write clears it.
     failed_write: Option<String>,
     is_other_cluster: bool,
+    /// The last verification of each kind.
+    verifications: [Option<Verification>; VerificationKind::ALL.len()],
+    /// See [`Owner::first_claimed_at`](crate::format::Owner::first_claimed_at).
+    first_claimed_at: Nanos,
+}
+
+impl State {
+    /// Whether the timeline has a base that no member has contradicted, and lacks nothing after it.
+    fn is_restorable(&self) -> bool {
+        let has_base = self
+            .base_snapshot
+            .as_ref()
+            .is_some_and(|base_snapshot| !base_snapshot.has_hash_mismatch);
+        has_base && self.loss.is_none()
+    }
+
+    fn verification(&self) -> VerificationState {
+        let outcomes = self.verifications.iter().flatten().map(|last| last.has_passed);
+        match outcomes.min() {
+            None => VerificationState::Never,
+            Some(true) => VerificationState::Passed,
+            Some(false) => VerificationState::Failed,
+        }
+    }
 }
 
 pub(super) struct Status {
@@ -68,7 +101,7 @@ impl Status {
         let cycle = options.flush_interval.saturating_add(options.probe_interval);
         Self {
             started_at: now(),
-            age_max: cycle.saturating_mul(3).saturating_add(HEALTH_GRACE_PERIOD),
+            age_max: age_max(cycle),
             state: Mutex::default(),
             failures,
             written_objects: counter("written_objects_total", "Objects written by following."),
@@ -91,17 +124,21 @@ impl Status {
         timeline: TimelineId,
         last_stored: RestorePoint,
         base_snapshot: Option<&BaseSnapshot>,
+        is_active: bool,
     ) {
         let mut state = self.state();
         // Only a new base snapshot clears a reported loss.
         let is_same_base = state.base_snapshot.as_ref() == base_snapshot;
         *state = State {
             timeline: Some(timeline),
+            is_active,
             last_stored,
             cluster_revision: last_stored.revision,
             base_snapshot: base_snapshot.cloned(),
             loss: if is_same_base { state.loss.take() } else { None },
             pruned_at: state.pruned_at,
+            verifications: state.verifications,
+            first_claimed_at: state.first_claimed_at,
             ..State::default()
         };
     }
@@ -120,6 +157,13 @@ impl Status {
         state.is_other_cluster = matches!(error, Error::OtherCluster(_));
     }
 
+    /// Records why this process has left the store to another. That is no failure.
+    pub(super) fn record_deferral(&self, reason: String) {
+        let mut state = self.state();
+        state.is_active = false;
+        state.interruption = Some(reason);
+    }
+
     pub(super) fn record_probe(&self, probe: RestorePoint) {
         let mut state = self.state();
         state.cluster_revision = probe.revision;
@@ -131,6 +175,26 @@ impl Status {
 
     pub(super) fn record_segment(&self, last: RestorePoint) {
         self.state().last_stored = last;
+    }
+
+    /// Records the end of the timeline, as a spare has read it.
+    pub(super) fn record_head(&self, end: RestorePoint) {
+        let mut state = self.state();
+        if end.revision > state.last_stored.revision {
+            state.last_stored = end;
+        }
+    }
+
+    pub(super) fn record_verification(&self, kind: VerificationKind, last: Option<Verification>) {
+        self.state().verifications[kind as usize] = last;
+    }
+
+    pub(super) fn record_first_claim(&self, time: Nanos) {
+        self.state().first_claimed_at = time;
+    }
+
+    pub(super) fn is_verified(&self) -> bool {
+        self.state().verification() != VerificationState::Never
     }
 
     pub(super) fn record_base(&self, base_snapshot: &BaseSnapshot) {
@@ -161,15 +225,35 @@ impl Status {
         self.state().pruned_at = now();
     }
 
-    /// The timeline of the running session, if it has a base that no member has contradicted.
+    /// The timeline that the running session writes, if it can be restored.
     pub(super) fn healthy_timeline(&self) -> Option<TimelineId> {
         let state = self.state();
-        let has_base = state
-            .base_snapshot
-            .as_ref()
-            .is_some_and(|base_snapshot| !base_snapshot.has_hash_mismatch);
-        let is_restorable = has_base && state.loss.is_none() && state.interruption.is_none();
-        if is_restorable { state.timeline } else { None }
+        let is_healthy = state.is_active && state.is_restorable() && state.interruption.is_none();
+        if is_healthy { state.timeline } else { None }
+    }
+
+    /// The time since the last verification, or else since the store's first use.
+    fn unverified_for(&self, state: &State) -> Duration {
+        let verified_at = state.verifications.iter().flatten().map(|last| last.time).max();
+        let first_use = Some(state.first_claimed_at).filter(|time| *time != 0);
+        between(verified_at.or(first_use).unwrap_or(self.started_at), now())
+    }
+
+    /// What the members are told about the store with this name; `None` until it has a timeline.
+    pub(super) fn report(&self, store: &str) -> Option<BackupReport> {
+        let problem = self.unhealthy_reason();
+        let state = self.state();
+        Some(BackupReport {
+            cluster_id: cluster::hex(state.timeline?.cluster),
+            store: store.to_owned(),
+            is_spare: !state.is_active,
+            is_restorable: state.is_restorable(),
+            age_seconds: self.backup_age(&state).as_secs(),
+            age_max_seconds: self.age_max.as_secs(),
+            problem,
+            verification: state.verification(),
+            unverified_seconds: self.unverified_for(&state).as_secs(),
+        })
     }
 
     /// The time since the store was last known to have every revision of the cluster.
@@ -219,6 +303,8 @@ impl Status {
         #[rustfmt::skip]
         let gauges = [
             ("healthy", "Whether /health reports success.", f64::from(u8::from(is_healthy))),
+            ("active", "Whether this process writes the backup, and is not a spare.", f64::from(u8::from(state.is_active))),
+            ("unverified_seconds", "Time since the last verification, or else since the store's first use.", self.unverified_for(&state).as_secs_f64()),
             ("age_seconds", "Time since the newest stored revision was last known to be the cluster's newest.", self.backup_age(&state).as_secs_f64()),
             ("stored_revision", "The newest stored revision.", state.last_stored.revision as f64),
             ("stored_revision_timestamp_seconds", "When the newest stored revision was first seen.", seconds(state.last_stored.first_seen_at)),
@@ -237,6 +323,19 @@ impl Status {
             gauge.set(value);
             add(Box::new(gauge));
         }
+        let by_kind =
+            |name, help| GaugeVec::new(opts(name, help), &["kind"]).expect("a valid name");
+        let times = by_kind("verification_timestamp_seconds", "When the last verification ended.");
+        let failures = by_kind("verification_failed", "Whether the last verification has failed.");
+        for (kind, last) in VerificationKind::ALL.into_iter().zip(state.verifications) {
+            let has_failed = last.is_some_and(|last| !last.has_passed);
+            times
+                .with_label_values(&[kind.name()])
+                .set(last.map_or(0.0, |last| seconds(last.time)));
+            failures.with_label_values(&[kind.name()]).set(u8::from(has_failed).into());
+        }
+        add(Box::new(times));
+        add(Box::new(failures));
         add(Box::new(self.failures.clone()));
         for counter in
             [&self.written_objects, &self.written_bytes, &self.pruned_objects, &self.pruned_bytes]

@@ -69,7 +69,7 @@ impl SnapshotTransfer<'_> {
     /// mismatch is accepted only for a timeline without a base: otherwise the earlier base and the
     /// segments restore every point, and are more likely to be right.
     async fn fetch_from_any(&self) -> Result<FetchedSnapshot> {
-        let Context { options, status, writer } = self.context;
+        let Context { options, status, writer, .. } = self.context;
         let mut backoff = Backoff::up_to(BACKOFF_MAX);
         let mut accepts_unknown = false;
         let mut had_only_ties = false;

@@ -1,9 +1,9 @@
 //! Writes to the store, retrying on failure, and detects when another backup process has taken
 //! ownership.
 //!
-//! The last backup process to pass its preflight checks owns the store, so a killed one leaves no
-//! stale lock behind. The previous owner may complete one more write, which at worst makes two
-//! segments overlap.
+//! The last backup process to claim the store owns it, so a killed one leaves no stale lock behind.
+//! The previous owner may complete one more write, however long it was frozen. At worst, that makes
+//! two segments overlap, or puts back an older head until the next is written.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use tracing::{info, warn};
 
 use super::Backoff;
 use super::status::Status;
-use crate::format::MaintenanceState;
+use crate::format::{MaintenanceState, Owner};
 use crate::name::OWNER;
 use crate::prune::STALENESS_MAX;
 use crate::time::{SteadyClock, between};
-use crate::{Error, Nanos, Result, Retention, Store, TimelineId, format_time, now};
+use crate::{Error, Nanos, Result, Retention, Store, TimelineId, now};
 
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// How long the operator has to notice a backup process that was started by mistake, before it
@@ -30,7 +30,7 @@ pub(super) struct Writer<'a> {
     status: &'a Status,
     /// The clock by which this process prunes.
     pub(super) clock: SteadyClock,
-    identity: String,
+    identity: &'a str,
     has_claimed_store: Cell<bool>,
     pruning_suspended_until: Cell<Instant>,
     /// The timeline to which `maintenance` belongs.
@@ -39,8 +39,12 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(store: &'a Store, status: &'a Status, retention: Option<Retention>) -> Self {
-        let identity = format!("process {}, started at {}", std::process::id(), format_time(now()));
+    pub(super) fn new(
+        store: &'a Store,
+        status: &'a Status,
+        identity: &'a str,
+        retention: Option<Retention>,
+    ) -> Self {
         Self {
             store,
             status,
@@ -125,16 +129,26 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Takes over the store. The previous owner exits when it notices that. `previous_owner` is
-    /// from the newest head, whether its process runs, has stopped or was killed.
+    /// Whether this process has the retention that a head records.
+    pub(super) fn has_retention_of(&self, other: MaintenanceState) -> bool {
+        let local = self.maintenance.get();
+        local.retention_window_secs == other.retention_window_secs
+            && local.daily_retention_secs == other.daily_retention_secs
+    }
+
+    /// Takes over the store. The previous owner becomes a spare when it notices that.
+    /// `previous_owner` is from the newest head, whether its process runs, has stopped or was
+    /// killed.
     pub(super) async fn claim(&self, previous_owner: Option<MaintenanceState>) -> Result {
-        self.store.put(OWNER, &self.identity).await?;
+        let old = self.store.get_unless_lost::<Owner>(OWNER).await?;
+        let first_claimed_at =
+            old.map(|old| old.first_claimed_at).filter(|time| *time != 0).unwrap_or_else(now);
+        let owner = Owner { identity: self.identity.to_owned(), first_claimed_at };
+        self.store.put(OWNER, &owner).await?;
         self.has_claimed_store.set(true);
         let Some(previous_owner) = previous_owner else { return Ok(()) };
         let local = self.maintenance.get();
-        if local.retention_window_secs == previous_owner.retention_window_secs
-            && local.daily_retention_secs == previous_owner.daily_retention_secs
-        {
+        if self.has_retention_of(previous_owner) {
             // If each restart began a new grace period, frequent restarts would stop all pruning.
             self.suspend_pruning_for(
                 between(now(), previous_owner.pruning_suspended_until).min(PRUNE_GRACE_PERIOD),
@@ -185,10 +199,10 @@ impl<'a> Writer<'a> {
 
     /// Fails unless this backup process still owns the store.
     pub(super) async fn check_owner(&self) -> Result {
-        match self.store.get::<String>(OWNER).await {
-            Ok(owner) if owner == self.identity => Ok(()),
-            Ok(owner) => Err(Error::Rejected(format!(
-                "another follower has taken over the store: {owner:?}. Give each follower its own store"
+        match self.store.get::<Owner>(OWNER).await {
+            Ok(Owner { identity, .. }) if identity == self.identity => Ok(()),
+            Ok(Owner { identity, .. }) => Err(Error::NotOwner(format!(
+                "another follower has taken over the store: {identity:?}"
             ))),
             Err(error) if error.is_loss() => Err(Error::Rejected(format!(
                 "{error}. The store may have been emptied or unmounted. Check it, and start the follower again"

@@ -82,6 +82,10 @@ impl Directory {
         }
     }
 
+    pub(super) fn invalidate_indexes(&self) {
+        self.tracker().changes.clear();
+    }
+
     /// Drops the index of a directory that is small, or must be scanned. Returns whether the next
     /// look-up scans it.
     pub(super) async fn prepare(&self, id: TimelineId, must_scan: bool) -> bool {

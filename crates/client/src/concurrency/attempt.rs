@@ -2,26 +2,27 @@
 //!
 //! All `Mutex` or `Election` values with the same session and name have the same key, so they take
 //! [turns](Turn) with it. An attempt that fails deletes the key only if no other value wants it,
-//! and an attempt that begins during the deletion waits for its end
-//! ([`PendingChanges`](crate::pending_changes::PendingChanges)). Otherwise the second attempt would
-//! rely on a key that the first is about to delete, and two sessions could have the lock.
+//! and an attempt that begins during the deletion waits for its end. Otherwise the second attempt
+//! would rely on a key that the first is about to delete, and two sessions could have the lock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use api::etcdserverpb::response_op::Response;
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::OwnedMutexGuard;
-use tracing::debug;
+use tokio::sync::{OwnedMutexGuard, oneshot, watch};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
-use super::key::retry_transient;
+use super::key::{first_kv, full_key, retry_transient};
+use super::late_creation::watch_creations;
+use super::removal::Removal;
 use crate::call::Progress;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::hedge::hedged;
-use crate::op::{Compare, Comparison, Delete, Get, Put, Txn, TxnResponse};
+use crate::op::{Compare, Comparison, Get, Put, Txn, TxnResponse};
+use crate::pending_changes::PendingChanges;
 use crate::watch::KeyValue;
 use crate::{GetResponse, ResponseHeader, SortTarget};
 
@@ -36,6 +37,25 @@ pub(super) struct SessionKeys {
     lease: i64,
     leases: SessionKeysByLease,
     usage_by_key: Mutex<BTreeMap<Bytes, KeyUsage>>,
+    /// The keys that are being deleted.
+    removals: PendingChanges,
+    /// The tasks that watch for keys that a failed request creates late.
+    late_creation_watches: Mutex<BTreeMap<Bytes, AbortHandle>>,
+}
+
+/// How long the lease of a session lives.
+#[derive(Clone, Debug)]
+pub(super) struct Lifetime {
+    pub(super) ttl: Duration,
+    /// Whether the lease is no longer kept alive.
+    pub(super) done: watch::Receiver<bool>,
+}
+
+impl Lifetime {
+    pub(super) async fn done(mut self) {
+        // If the sender is gone, the keep-alives have ended, too.
+        let _ = self.done.wait_for(|is_done| *is_done).await;
+    }
 }
 
 /// How the values of this client use a key.
@@ -54,6 +74,17 @@ struct KeyUsage {
     turns: Arc<tokio::sync::Mutex<()>>,
 }
 
+impl KeyUsage {
+    /// Records that the key was created at this revision. Any older one is gone.
+    fn found(&mut self, create_revision: i64) {
+        self.may_exist = true;
+        self.create_revision = self.create_revision.max(create_revision);
+        if self.held_revision < create_revision {
+            self.held_revision = 0;
+        }
+    }
+}
+
 /// The right of one value to use its session's key, from the start of its attempt until it releases
 /// the key or is dropped.
 // DIFF(etcd): in clientv3, all values with the same session and name win together.
@@ -66,8 +97,13 @@ impl SessionKeysByLease {
         if let Some(keys) = leases.get(&lease).and_then(Weak::upgrade) {
             return keys;
         }
-        let keys = SessionKeys { lease, leases: self.clone(), usage_by_key: Mutex::default() };
-        let keys = Arc::new(keys);
+        let keys = Arc::new(SessionKeys {
+            lease,
+            leases: self.clone(),
+            usage_by_key: Mutex::default(),
+            removals: PendingChanges::default(),
+            late_creation_watches: Mutex::default(),
+        });
         leases.insert(lease, Arc::downgrade(&keys));
         keys
     }
@@ -101,6 +137,37 @@ impl SessionKeys {
         held_revision == Some(create_revision)
     }
 
+    pub(super) fn removals(&self) -> &PendingChanges {
+        &self.removals
+    }
+
+    /// Waits until the client neither changes nor deletes this key for an earlier call. Returns a
+    /// handle whose timeout is what remains of the client's.
+    pub(super) async fn wait_until_settled(
+        &self,
+        client: &Client,
+        full_key: &Bytes,
+    ) -> Result<Client> {
+        let started_at = Instant::now();
+        let settled = async {
+            client.pending_changes().wait(|key| key == full_key).await;
+            self.removals.wait(|key| key == full_key).await;
+            Ok(())
+        };
+        client.caller().run_with_timeout(client.options(), &Progress::default(), settled).await?;
+        Ok(with_remaining_timeout(client, started_at))
+    }
+
+    /// Replaces or ends the task that watches for a late creation of this key.
+    pub(super) fn set_late_creation_watch(&self, full_key: &Bytes, task: Option<AbortHandle>) {
+        let mut tasks = self.late_creation_watches.lock().unwrap_or_else(PoisonError::into_inner);
+        tasks.retain(|_, task| !task.is_finished());
+        if let Some(previous) = tasks.remove(full_key) {
+            previous.abort();
+        }
+        tasks.extend(task.map(|task| (full_key.clone(), task)));
+    }
+
     fn usage_by_key(&self) -> MutexGuard<'_, BTreeMap<Bytes, KeyUsage>> {
         self.usage_by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -116,9 +183,12 @@ impl SessionKeys {
     }
 }
 
-/// The full name of a key, including the prefix of the namespace.
-fn full_key(client: &Client, key: &[u8]) -> Bytes {
-    [&client.prefix(), key].concat().into()
+/// Returns a handle whose timeout is shorter by the time since `started_at`.
+fn with_remaining_timeout(client: &Client, started_at: Instant) -> Client {
+    match client.options().timeout {
+        Some(timeout) => client.with_timeout(timeout.saturating_sub(started_at.elapsed())),
+        None => client.clone(),
+    }
 }
 
 /// An attempt to get something, such as a lock, with a key. It ends with [`Attempt::hold`] if it
@@ -131,8 +201,7 @@ pub(super) struct Attempt {
     key: Bytes,
     /// The key with the prefix of the namespace.
     full_key: Bytes,
-    /// The TTL of the lease.
-    ttl: Duration,
+    lifetime: Lifetime,
     runtime: Handle,
 }
 
@@ -144,8 +213,8 @@ pub(super) struct Enqueued {
     pub(super) create_revision: i64,
     /// The existing key, if there was one.
     pub(super) existing: Option<KeyValue>,
-    /// There is no older key in the queue.
-    pub(super) is_first: bool,
+    /// The oldest key with the prefix, unless it is this one. It may belong to another recipe.
+    pub(super) older_key: Option<Bytes>,
 }
 
 impl Clone for Attempt {
@@ -156,19 +225,24 @@ impl Clone for Attempt {
             keys: Arc::clone(&self.keys),
             key: self.key.clone(),
             full_key: self.full_key.clone(),
-            ttl: self.ttl,
+            lifetime: self.lifetime.clone(),
             runtime: self.runtime.clone(),
         }
     }
 }
 
 impl Attempt {
-    pub(super) fn new(client: &Client, keys: &Arc<SessionKeys>, ttl: Duration, key: Bytes) -> Self {
+    pub(super) fn new(
+        client: &Client,
+        keys: &Arc<SessionKeys>,
+        lifetime: Lifetime,
+        key: Bytes,
+    ) -> Self {
         let full_key = full_key(client, &key);
         keys.update(&full_key, |usage| usage.attempts += 1);
         let client = client.clone();
         let keys = Arc::clone(keys);
-        Self { client, keys, key, full_key, ttl, runtime: Handle::current() }
+        Self { client, keys, key, full_key, lifetime, runtime: Handle::current() }
     }
 
     pub(super) fn key(&self) -> &Bytes {
@@ -208,40 +282,58 @@ impl Attempt {
         let first = Get::new(prefix).first_by(SortTarget::Create);
         let txn = Txn::new().when(is_new).then(put).then(first.clone());
         let txn = txn.otherwise(Get::new(self.key.clone())).otherwise(first);
-        let client = self.client.wait_for_pending_changes(|key| *key == self.full_key).await?;
+        let client = self.keys.wait_until_settled(&self.client, &self.full_key).await?;
         let attempt = self.clone();
-        let change = async move {
-            attempt.keys.update(&attempt.full_key, |usage| usage.may_exist = true);
-            let result = client.txn_idempotent(txn).await;
-            if result.as_ref().is_err_and(|error| !error.may_have_taken_effect()) {
-                attempt.keys.update(&attempt.full_key, |usage| {
-                    usage.may_exist = usage.create_revision != 0
-                });
+        let change = async move { attempt.create_key(&client, txn).await };
+        self.client.pending_changes().run_to_completion(&self.full_key, change).await?
+    }
+
+    /// Sends the transaction of [`Attempt::enqueue_key`], and records what is then known of the
+    /// key.
+    async fn create_key(&self, client: &Client, txn: Txn) -> Result<Enqueued> {
+        let started_at = Instant::now();
+        let mut result = client.txn_once(txn.clone()).await;
+        let failure = result.as_ref().err();
+        let is_retried = failure.is_some_and(Error::is_transient);
+        let is_in_doubt = is_retried || failure.is_some_and(Error::may_have_taken_effect);
+        if is_retried {
+            result = with_remaining_timeout(client, started_at).txn_idempotent(txn).await;
+        }
+        if is_in_doubt {
+            self.watch_for_late_creation();
+        }
+        let result = result.and_then(|response| Enqueued::from_response(&response));
+        self.keys.update(&self.full_key, |usage| match &result {
+            Ok(enqueued) => usage.found(enqueued.create_revision),
+            Err(_) if is_in_doubt => {
+                usage.may_exist = true;
+                usage.create_revision = 0;
             }
-            result
-        };
-        let response =
-            self.client.pending_changes().run_to_completion(&self.full_key, change).await??;
-        let header = response.header.unwrap_or_default();
-        let existing = if response.succeeded { None } else { first_kv(&response, 0).cloned() };
-        let create_revision = match &existing {
-            Some(kv) => kv.create_revision,
-            None if response.succeeded => header.revision,
-            None => {
-                return Err(Error::Unexpected(
-                    "the response has neither a new key nor the existing one",
-                ));
-            }
-        };
-        let is_first =
-            first_kv(&response, 1).is_none_or(|kv| kv.create_revision == create_revision);
-        self.keys.update(&self.full_key, |usage| {
-            usage.create_revision = create_revision;
-            if usage.held_revision != create_revision {
-                usage.held_revision = 0;
+            Err(_) => {}
+        });
+        result
+    }
+
+    /// Deletes the key whenever it appears while no value of the session wants it.
+    fn watch_for_late_creation(&self) {
+        let client = self.client.clone();
+        let keys = Arc::clone(&self.keys);
+        let lifetime = self.lifetime.clone();
+        let key = self.key.clone();
+        let task = self.runtime.spawn(async move {
+            let on_creation = |kv: &KeyValue| {
+                if kv.lease == keys.lease {
+                    let attempt = Self::new(&client, &keys, lifetime.clone(), key.clone());
+                    keys.update(&attempt.full_key, |usage| usage.found(kv.create_revision));
+                }
+            };
+            tokio::select! {
+                biased;
+                () = lifetime.clone().done() => {}
+                () = watch_creations(&client, &key, on_creation) => {}
             }
         });
-        Ok(Enqueued { header, create_revision, existing, is_first })
+        self.keys.set_late_creation_watch(&self.full_key, Some(task.abort_handle()));
     }
 
     /// Ends the attempt with success: the key that was created at this revision stays until
@@ -284,104 +376,71 @@ impl Attempt {
     }
 
     /// Deletes the key that was created at this revision, but no later one. This is completed even
-    /// if the future is dropped, and other attempts of this client with the same key wait for it.
+    /// if the future is dropped or fails, and other attempts with the same key wait for it.
     pub(super) async fn release(self, create_revision: i64) -> Result<TxnResponse> {
-        let client = self.client.clone();
-        let full_key = self.full_key.clone();
-        let pending_guard = client.pending_changes().mark(full_key.clone());
         let progress = Arc::new(Progress::for_background_task());
-        let task_progress = Arc::clone(&progress);
-        let work = client.pending_changes().run_to_completion(&full_key, async move {
-            self.keys.update(&self.full_key, |usage| {
-                // Another value may have recreated the key. That one is not released.
-                if usage.held_revision.max(usage.create_revision) <= create_revision {
-                    usage.held_revision = 0;
-                    usage.may_exist = false;
-                }
-            });
-            let result =
-                remove(&self.client, &self.key, create_revision, self.ttl, &task_progress).await;
-            drop(pending_guard);
-            result
+        let result = self.keys.update(&self.full_key, |usage| {
+            // Another value may have recreated the key. That one is not released.
+            if usage.held_revision <= create_revision {
+                usage.held_revision = 0;
+            }
+            if (1..=create_revision).contains(&usage.create_revision) {
+                usage.may_exist = false;
+            }
+            self.start_removal(create_revision, Arc::clone(&progress))
         });
-        client.caller().run_with_timeout(client.options(), &progress, async { work.await? }).await
+        let client = self.client.clone();
+        drop(self);
+        let removed = async { result.await.unwrap_or_else(|_| Err(Error::timed_out(None, true))) };
+        client.caller().run_with_timeout(client.options(), &progress, removed).await
+    }
+
+    /// The table of keys must be locked. So another attempt either is already counted there, or
+    /// waits for the deletion.
+    fn start_removal(
+        &self,
+        create_revision: i64,
+        progress: Arc<Progress>,
+    ) -> oneshot::Receiver<Result<TxnResponse>> {
+        let lifetime = self.lifetime.clone();
+        let lease_is_abandoned = async move {
+            tokio::time::sleep(lifetime.ttl).await;
+            lifetime.done().await;
+        };
+        let removal = Removal {
+            client: self.client.clone(),
+            key: self.key.clone(),
+            create_revision,
+            progress,
+        };
+        removal.start(&self.runtime, &self.keys, lease_is_abandoned)
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        let mut to_delete = None;
         self.keys.update(&self.full_key, |usage| {
             usage.attempts -= 1;
             if usage.attempts == 0 && usage.held_revision == 0 && usage.may_exist {
-                // The key is marked while the table is locked. So another attempt either is already
-                // counted here, or waits for the deletion.
-                to_delete = Some((
-                    self.client.pending_changes().mark(self.full_key.clone()),
-                    usage.create_revision,
-                ));
+                self.start_removal(usage.create_revision, Arc::default());
             }
-        });
-        let Some((pending_guard, create_revision)) = to_delete else { return };
-        let client = self.client.clone();
-        let key = self.key.clone();
-        let ttl = self.ttl;
-        self.runtime.spawn(async move {
-            if let Err(error) = remove(&client, &key, create_revision, ttl, &Progress::default()).await {
-                debug!(%error, "failed to delete the key of an attempt; it remains until its lease ends");
-            }
-            drop(pending_guard);
         });
     }
 }
 
-/// Deletes the key that was created at this revision; 0 means any revision. Retries until there is
-/// a response, but no longer than the lease can live. The requests are hedged: one that arrives
-/// late finds no key of that revision.
-pub(super) async fn remove(
-    client: &Client,
-    key: &Bytes,
-    create_revision: i64,
-    ttl: Duration,
-    progress: &Progress,
-) -> Result<TxnResponse> {
-    let client = client.without_timeout();
-    let send = |txn: Txn| {
-        let client = &client;
-        async move {
-            let start = || client.txn_idempotent(txn.clone());
-            let has_other_endpoints = client.caller().balancer.len() > 1;
-            let result = if has_other_endpoints { hedged(start).await } else { start().await };
-            result.inspect_err(|error| progress.on_failure(error))
-        }
-    };
-    let removed = async {
-        let mut create_revision = create_revision;
-        if create_revision == 0 {
-            // The condition never holds. But since the transaction contains a deletion, it goes
-            // through the Raft log, and so comes after the creation of the key if that is still
-            // being processed.
-            let never = Compare::version(key.clone(), Comparison::Equal, -1);
-            let read = Txn::new().when(never).then(Delete::new(key.clone()));
-            let read = read.otherwise(Get::new(key.clone()));
-            let response = retry_transient(&client, || send(read.clone())).await?;
-            match first_kv(&response, 0) {
-                Some(kv) => create_revision = kv.create_revision,
-                None => return Ok(response),
+impl Enqueued {
+    fn from_response(response: &TxnResponse) -> Result<Self> {
+        let header = response.header.unwrap_or_default();
+        let existing = if response.succeeded { None } else { first_kv(response, 0).cloned() };
+        let create_revision = match &existing {
+            Some(kv) => kv.create_revision,
+            None if response.succeeded => header.revision,
+            None => {
+                let reason = "the response has neither a new key nor the existing one";
+                return Err(Error::Unexpected(reason));
             }
-        }
-        let is_same_key = Compare::create_revision(key.clone(), Comparison::Equal, create_revision);
-        let delete = Txn::new().when(is_same_key).then(Delete::new(key.clone()));
-        retry_transient(&client, || send(delete.clone())).await
-    };
-    let removed = tokio::time::timeout(ttl, removed).await;
-    removed.unwrap_or_else(|_| Err(Error::timed_out(None, true)))
-}
-
-/// Returns the first key that the operation at this index of a transaction has read.
-fn first_kv(response: &TxnResponse, index: usize) -> Option<&KeyValue> {
-    match response.responses.get(index)?.response.as_ref()? {
-        Response::ResponseRange(range) => range.kvs.first(),
-        _ => None,
+        };
+        let older = first_kv(response, 1).filter(|kv| kv.create_revision != create_revision);
+        Ok(Self { header, create_revision, existing, older_key: older.map(|kv| kv.key.clone()) })
     }
 }

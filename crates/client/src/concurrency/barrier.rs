@@ -1,15 +1,15 @@
 //! Barriers: waiting until one is released, and waiting for other participants.
 
-use api::mvccpb::event::EventType;
+mod group;
+
 use bytes::Bytes;
 
 use super::Session;
-use super::key::{CreatedKey, retry_transient, wait_delete, wait_event};
+use super::key::{CreatedKey, retry_transient, wait_delete};
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::op::{Compare, Comparison, Put};
-use crate::watch::KeyValue;
-use crate::{GetResponse, SortOrder, SortTarget};
+use crate::op::{Compare, Comparison, Delete, Put, Txn};
+use group::{EntryTask, Group};
 
 /// A barrier. Everything that waits for it continues when it is released.
 #[derive(Clone, Debug)]
@@ -51,152 +51,134 @@ impl Barrier {
     }
 
     /// Waits until the barrier is released, even if connections break and the history is compacted.
+    /// It also returns if the barrier is held again right after that.
     ///
     /// The future can be dropped, and the method called again.
     ///
     /// # Errors
     /// If a request fails.
     pub async fn wait(&self) -> Result<()> {
+        let mut held_since = None;
         loop {
             let response = self.client.get(self.key.clone()).await?;
-            if response.kvs.is_empty() {
+            let Some(kv) = response.kvs.first() else { return Ok(()) };
+            // If the key is another one by now, the barrier was released in between.
+            if *held_since.get_or_insert(kv.create_revision) != kv.create_revision
+                || wait_delete(&self.client, self.key.clone(), response.header().revision).await?
+            {
                 return Ok(());
             }
-            let read_revision = response.header().revision;
-            wait_delete(&self.client, self.key.clone(), read_revision).await?;
         }
     }
 }
 
 /// A barrier for a fixed number of participants, which wait for each other when they enter and when
-/// they leave.
+/// they leave. It can be used for any number of rounds.
 #[derive(Debug)]
 pub struct DoubleBarrier {
-    session: Session,
-    key: String,
-    participant_count: usize,
+    group: Group,
+    /// The task of an `enter` that has not returned.
+    entry_task: Option<EntryTask>,
     /// The key of this participant, while it is inside.
     participant_key: Option<CreatedKey>,
+    /// The revision at which the last round of this participant was complete. Newer keys belong to
+    /// the next round.
+    ready_revision: i64,
 }
 
 impl DoubleBarrier {
-    /// The barrier with this key, for `participant_count` participants.
+    /// The barrier with this key, for `count` participants.
     #[must_use]
     pub fn new(session: &Session, key: &str, count: usize) -> Self {
         Self {
-            session: session.clone(),
-            key: key.to_owned(),
-            participant_count: count,
+            group: Group { session: session.clone(), key: key.to_owned(), size: count },
+            entry_task: None,
             participant_key: None,
+            ready_revision: i64::MAX,
         }
-    }
-
-    fn waiters_prefix(&self) -> String {
-        format!("{}/waiters", self.key)
-    }
-
-    fn ready_key(&self) -> String {
-        format!("{}/ready", self.key)
-    }
-
-    /// Returns the participants that are inside, in the order in which they entered.
-    async fn participants(&self) -> Result<GetResponse> {
-        let client = self.session.client();
-        let participants = || {
-            let waiters = client.get(self.waiters_prefix()).prefix();
-            waiters.sort(SortTarget::Create, SortOrder::Ascend)
-        };
-        retry_transient(client, participants).await
     }
 
     /// Enters, and waits until all participants have entered, as long as the session lives.
     ///
-    /// If the future is dropped, this participant leaves before its next attempt begins.
+    /// The future can be dropped, and the method called again. The key of this participant is
+    /// deleted then, so the others do not wait for it in [`DoubleBarrier::leave`]. If all had
+    /// entered before that, it still belongs to their round, and the next call returns at once.
     ///
     /// # Errors
     /// [`Error::TooManyClients`] if all participants have already entered,
     /// [`Error::SessionExpired`] if the session ends; another error if one of the first calls
     /// fails.
     pub async fn enter(&mut self) -> Result<()> {
+        if self.finish_dropped_entry().await? {
+            return Ok(());
+        }
         // This participant must not count twice.
         self.delete_participant_key().await?;
-        let client = self.session.client();
-        let waiters = client.get(self.waiters_prefix()).prefix().count_only().await?;
-        if usize::try_from(waiters.count).is_ok_and(|count| count >= self.participant_count) {
+        if self.group.participants().await?.kvs.len() >= self.group.size {
             return Err(Error::TooManyClients);
         }
-        let (attempt, create_revision) =
-            self.session.enqueue_unique_key(&self.waiters_prefix()).await?;
-        let participants = self.session.while_alive(self.participants()).await?;
-        let last = participants.kvs.get(self.participant_count.saturating_sub(1));
-        if last.is_some_and(|last| create_revision > last.create_revision) {
-            attempt.leave().await;
-            return Err(Error::TooManyClients);
-        }
-        if last.is_some_and(|last| create_revision == last.create_revision) {
-            client.put(self.ready_key(), "").await?;
-        } else {
-            self.session.while_alive(self.wait_ready(create_revision)).await?;
-        }
-        self.participant_key = Some(CreatedKey { key: attempt.key().clone(), create_revision });
-        attempt.hold(create_revision);
+        let (entry, task) = self.group.start_entry();
+        self.entry_task = Some(task);
+        let entered = entry.wait().await;
+        self.entry_task = None;
+        let (key, ready_revision) = entered?;
+        self.participant_key = Some(key);
+        self.ready_revision = ready_revision;
         Ok(())
     }
 
-    /// Waits until the last participant has reported that all are inside. It entered after revision
-    /// `start_revision`.
-    async fn wait_ready(&self, mut start_revision: i64) -> Result<()> {
-        let client = self.session.client();
-        let entered_at = start_revision;
-        loop {
-            let ready = || {
-                let watch = client.watch(self.ready_key()).start_revision(start_revision);
-                wait_event(watch, EventType::Put)
-            };
-            if retry_transient(client, ready).await?.is_some() {
-                return Ok(());
-            }
-            let response = retry_transient(client, || client.get(self.ready_key())).await?;
-            if response.kvs.first().is_some_and(|kv| kv.mod_revision >= entered_at) {
-                return Ok(());
-            }
-            start_revision = response.header().revision.saturating_add(1);
-        }
+    /// Waits for the outcome of a dropped `enter`. Returns whether it was counted for a round.
+    async fn finish_dropped_entry(&mut self) -> Result<bool> {
+        let Some(task) = &mut self.entry_task else { return Ok(false) };
+        let outcome = async { Ok(task.await.ok().flatten()) };
+        let ready_revision = self.group.session.while_alive(outcome).await?;
+        self.entry_task = None;
+        self.ready_revision = ready_revision.unwrap_or(self.ready_revision);
+        Ok(ready_revision.is_some())
     }
 
-    /// Leaves, and waits until all have left.
+    /// Leaves, and waits until all participants of this round have left.
     ///
     /// The future can be dropped, and the method called again.
     ///
     /// # Errors
     /// If a request fails.
     pub async fn leave(&mut self) -> Result<()> {
+        self.finish_dropped_entry().await?;
+        let client = self.group.session.client().clone();
         loop {
-            let participants = self.participants().await?;
-            let read_revision = participants.header().revision;
-            let by_revision = |kv: &&KeyValue| kv.mod_revision;
-            let lowest = participants.kvs.iter().min_by_key(by_revision);
-            let highest = participants.kvs.iter().max_by_key(by_revision);
-            let (Some(lowest), Some(highest)) = (lowest, highest) else { return Ok(()) };
-            let is_lowest =
-                self.participant_key.as_ref().is_some_and(|created| created.key == lowest.key);
-            if is_lowest && participants.kvs.len() == 1 {
-                self.session.client().delete(self.ready_key()).await?;
+            let mut participants = retry_transient(&client, || self.group.participants()).await?;
+            // DIFF(etcd): clientv3 also waits for those that have entered again, which wait for it.
+            participants.kvs.retain(|kv| kv.create_revision < self.ready_revision);
+            let (Some(first), Some(last)) = (participants.kvs.first(), participants.kvs.last())
+            else {
+                return Ok(());
+            };
+            let is_first = self.participant_key.as_ref().is_some_and(|own| own.key == first.key);
+            if is_first && participants.kvs.len() == 1 {
+                let is_this_round = Compare::mod_revision(
+                    self.group.ready_key(),
+                    Comparison::Equal,
+                    self.ready_revision,
+                );
+                let reset =
+                    Txn::new().when(is_this_round).then(Delete::new(self.group.ready_key()));
+                client.txn_idempotent(reset).await?;
                 return self.delete_participant_key().await;
             }
             // The participant that entered first waits for the last. The others leave, and wait for
             // the first.
-            let other = if is_lowest { highest } else { lowest };
-            if !is_lowest {
+            let other = if is_first { last } else { first };
+            if !is_first {
                 self.delete_participant_key().await?;
             }
-            wait_delete(self.session.client(), other.key.clone(), read_revision).await?;
+            wait_delete(&client, other.key.clone(), participants.header().revision).await?;
         }
     }
 
     async fn delete_participant_key(&mut self) -> Result<()> {
         if let Some(CreatedKey { key, create_revision }) = &self.participant_key {
-            self.session.attempt(key.clone()).release(*create_revision).await?;
+            self.group.session.attempt(key.clone()).release(*create_revision).await?;
         }
         self.participant_key = None;
         Ok(())

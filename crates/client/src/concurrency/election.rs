@@ -10,7 +10,8 @@ use futures_core::Stream;
 
 use super::Session;
 use super::attempt::{Enqueued, Turn};
-use super::key::{CreatedKey, lease_name, wait_event};
+use super::key::{CreatedKey, lease_name};
+use super::key_set::KeySet;
 use super::session::wait_for_predecessors;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -39,7 +40,7 @@ use crate::{ResponseHeader, SortTarget};
 #[derive(Debug)]
 pub struct Election {
     session: Session,
-    prefix: String,
+    candidates: KeySet,
     /// The key with which this candidate has won. [`Election::lead`] says whether it still leads.
     leader_key: Option<CreatedKey>,
     /// Keeps the session's other values waiting while this one leads.
@@ -54,7 +55,7 @@ impl Election {
         let header = ResponseHeader::default();
         Self {
             session: session.clone(),
-            prefix: format!("{prefix}/"),
+            candidates: KeySet::contenders(prefix),
             leader_key: None,
             turn: None,
             header,
@@ -62,9 +63,14 @@ impl Election {
     }
 
     /// Continues the leadership that another process has gained with the same lease. `key` and
-    /// `revision` are those that [`Election::lead`] returned before its session was orphaned.
+    /// `revision` are those that [`Election::lead`] returned before its session was orphaned. With
+    /// any other revision, this value can neither proclaim nor end a leadership.
     #[must_use]
     pub fn resume(session: &Session, prefix: &str, key: impl Into<Vec<u8>>, revision: i64) -> Self {
+        // No key is created at such a revision, and in a condition, 0 matches a missing key.
+        if revision <= 0 {
+            return Self::new(session, prefix);
+        }
         let key = Bytes::from(key.into());
         let turn = session.keys().hold(session.client(), &key, revision);
         let leader_key = Some(CreatedKey { key, create_revision: revision });
@@ -85,10 +91,10 @@ impl Election {
     pub async fn campaign(&mut self, value: impl Into<Vec<u8>>) -> Result<()> {
         let value: Vec<u8> = value.into();
         let name = lease_name(self.session.lease());
-        let attempt = self.session.attempt(format!("{}{name}", self.prefix).into());
+        let attempt = self.session.attempt(format!("{}{name}", self.candidates.prefix()).into());
         let turn = self.session.turn(&attempt, self.turn.as_ref()).await?;
-        let Enqueued { header, create_revision, is_first, .. } = loop {
-            let enqueued = attempt.enqueue_key(value.clone(), &self.prefix).await?;
+        let Enqueued { header, create_revision, older_key, .. } = loop {
+            let enqueued = attempt.enqueue_key(value.clone(), self.candidates.prefix()).await?;
             let Some(kv) = &enqueued.existing else { break enqueued };
             // The session is already a candidate, perhaps with another value. If its key was
             // deleted since, start again.
@@ -104,8 +110,9 @@ impl Election {
             self.leader_key = None;
             self.turn = None;
         }
-        if !is_first {
-            wait_for_predecessors(&self.session, &self.prefix, &attempt, create_revision).await?;
+        if older_key.is_some() {
+            wait_for_predecessors(&self.session, &self.candidates, &attempt, create_revision)
+                .await?;
         }
         let key = attempt.key().clone();
         self.session.hold(attempt, create_revision)?;
@@ -130,9 +137,8 @@ impl Election {
     /// [`Error::ElectionNotLeader`] if this candidate does not lead; another error if the request
     /// fails.
     pub async fn proclaim(&mut self, value: impl Into<Vec<u8>>) -> Result<()> {
-        let Some(CreatedKey { key, create_revision }) = &self.leader_key else {
-            return Err(Error::ElectionNotLeader);
-        };
+        let CreatedKey { key, create_revision } =
+            self.held_key().ok_or(Error::ElectionNotLeader)?;
         let response = self.put(key, *create_revision, &value.into()).await?;
         if !response.succeeded {
             self.leader_key = None;
@@ -150,14 +156,16 @@ impl Election {
     /// attempt of this client waits for that.
     ///
     /// # Errors
-    /// If the request fails. The client then keeps trying as long as the lease can live.
+    /// If the request fails. The client then keeps trying as long as the lease is kept alive, and
+    /// another call of this method returns `Ok` only when the key is gone.
     pub async fn resign(&mut self) -> Result<()> {
-        let Some(CreatedKey { key, create_revision }) = self.leader_key.take() else {
+        let Some(CreatedKey { key, create_revision }) = &self.leader_key else {
             return Ok(());
         };
         // The turn ends only after the release has begun, for which the next value then waits.
         let _turn = self.turn.take();
-        let response = self.session.attempt(key).release(create_revision).await?;
+        let response = self.session.attempt(key.clone()).release(*create_revision).await?;
+        self.leader_key = None;
         self.header = response.header.unwrap_or_default();
         Ok(())
     }
@@ -169,14 +177,14 @@ impl Election {
     /// # Errors
     /// [`Error::ElectionNoLeader`] if there is no leader; another error if the request fails.
     pub async fn leader(&self) -> Result<KeyValue> {
-        let first = self.session.client().get(self.prefix.as_str()).first_by(SortTarget::Create);
-        first.await?.kvs.into_iter().next().ok_or(Error::ElectionNoLeader)
+        let first = self.candidates.first_by(self.session.client(), SortTarget::Create);
+        first.await?.kv.ok_or(Error::ElectionNoLeader)
     }
 
     /// Follows the leaders, and the values that they proclaim.
     #[must_use]
     pub fn observe(&self) -> Observer {
-        Observer::with_prefix(self.session.client(), self.prefix.clone())
+        Observer::of_candidates(self.session.client(), self.candidates.clone())
     }
 
     /// Returns the key with which this candidate leads, and the revision at which the key was
@@ -189,9 +197,15 @@ impl Election {
     /// [`Compare::create_revision`].
     #[must_use]
     pub fn lead(&self) -> Option<(&Bytes, i64)> {
-        let CreatedKey { key, create_revision } = self.leader_key.as_ref()?;
-        let is_held = self.session.keys().is_held(self.session.client(), key, *create_revision);
-        (is_held && !self.session.is_done()).then_some((key, *create_revision))
+        let CreatedKey { key, create_revision } = self.held_key()?;
+        (!self.session.is_done()).then_some((key, *create_revision))
+    }
+
+    /// The key with which this candidate has won, unless its release has begun.
+    fn held_key(&self) -> Option<&CreatedKey> {
+        self.leader_key.as_ref().filter(|CreatedKey { key, create_revision }| {
+            self.session.keys().is_held(self.session.client(), key, *create_revision)
+        })
     }
 
     /// The header of the response to the last successful change by this value.
@@ -206,7 +220,7 @@ impl Election {
 #[derive(Debug)]
 pub struct Observer {
     client: Client,
-    prefix: String,
+    candidates: KeySet,
     /// The watch of the leader's key.
     leader_watcher: Option<Watcher>,
     /// Finds the leader while there is no such watch.
@@ -235,13 +249,13 @@ impl Observer {
     /// no session.
     #[must_use]
     pub fn new(client: &Client, prefix: &str) -> Self {
-        Self::with_prefix(client, format!("{prefix}/"))
+        Self::of_candidates(client, KeySet::contenders(prefix))
     }
 
-    fn with_prefix(client: &Client, prefix: String) -> Self {
+    fn of_candidates(client: &Client, candidates: KeySet) -> Self {
         Self {
             client: client.clone(),
-            prefix,
+            candidates,
             leader_watcher: None,
             leader_search: StepTask::default(),
             pending_values: Vec::new(),
@@ -268,7 +282,7 @@ impl Observer {
                 return Poll::Ready(Ok(kv));
             }
             let Some(watcher) = &mut self.leader_watcher else {
-                let leader_search = || find_leader(self.client.clone(), self.prefix.clone());
+                let leader_search = || find_leader(self.client.clone(), self.candidates.clone());
                 let (kv, watcher) = ready!(self.leader_search.poll(context, leader_search))?;
                 self.follow(kv, watcher);
                 continue;
@@ -321,22 +335,8 @@ impl Stream for Observer {
 
 /// Reads the current leader, or waits for the first candidate. Returns its key, and a watch of that
 /// key.
-async fn find_leader(client: Client, prefix: String) -> Result<(KeyValue, Watcher)> {
-    loop {
-        let response = client.get(prefix.as_str()).first_by(SortTarget::Create).await?;
-        let mut since = response.header().revision;
-        let kv = match response.kvs.into_iter().next() {
-            Some(kv) => kv,
-            None => {
-                let watch = client.watch(prefix.as_str()).prefix();
-                let watch = watch.start_revision(since.saturating_add(1));
-                let Some(event) = wait_event(watch, EventType::Put).await? else { continue };
-                let kv = event.kv.ok_or(Error::Unexpected("an event without a key"))?;
-                since = kv.mod_revision;
-                kv
-            }
-        };
-        let watcher = client.watch(kv.key.clone()).start_revision(since.saturating_add(1)).await?;
-        return Ok((kv, watcher));
-    }
+async fn find_leader(client: Client, candidates: KeySet) -> Result<(KeyValue, Watcher)> {
+    let (kv, revision) = candidates.wait_first_by(&client, SortTarget::Create).await?;
+    let watcher = client.watch(kv.key.clone()).start_revision(revision.saturating_add(1)).await?;
+    Ok((kv, watcher))
 }

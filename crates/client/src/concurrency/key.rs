@@ -3,16 +3,20 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::etcdserverpb::response_op::Response;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 
-use crate::SortTarget;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::watch::{Event, Watch, Watcher};
+use crate::op::TxnResponse;
+use crate::watch::{KeyValue, Watch, Watcher};
 
 /// The backoff before a request is retried after a transient failure.
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The longest backoff of [`retry_always`].
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// A key that a session has created.
 #[derive(Debug)]
@@ -26,8 +30,21 @@ pub(super) fn lease_name(id: i64) -> String {
     if id < 0 { format!("-{:x}", id.unsigned_abs()) } else { format!("{id:x}") }
 }
 
+/// The full name of a key, including the prefix of the namespace.
+pub(super) fn full_key(client: &Client, key: &[u8]) -> Bytes {
+    [&client.prefix(), key].concat().into()
+}
+
+/// Returns the first key that the operation at this index of a transaction has read.
+pub(super) fn first_kv(response: &TxnResponse, index: usize) -> Option<&KeyValue> {
+    match response.responses.get(index)?.response.as_ref()? {
+        Response::ResponseRange(range) => range.kvs.first(),
+        _ => None,
+    }
+}
+
 /// Whether an error only means that the cluster was unavailable for a moment.
-fn is_temporary(client: &Client, error: &Error) -> bool {
+pub(super) fn is_temporary(client: &Client, error: &Error) -> bool {
     // A handle that requires a leader reports a missing leader to its owner instead of trying
     // again.
     let should_report = client.options().require_leader && error.is(api::Error::NoLeader);
@@ -52,50 +69,57 @@ where
     }
 }
 
-/// Waits for an event of this kind, and returns it. Returns `None` if the history that may contain
-/// the event was compacted. The caller must then read the keys again.
-pub(super) async fn wait_event(watch: Watch, kind: EventType) -> Result<Option<Event>> {
-    let mut watcher: Watcher = watch.await?;
+/// Retries a call until it succeeds, for work that no caller could take up again. An operator can
+/// remove the cause of any error, such as an alarm or a missing permission.
+pub(super) async fn retry_always<T, F>(send_request: impl Fn() -> F) -> T
+where
+    F: Future<Output = Result<T>>,
+{
+    let mut backoff = RETRY_BACKOFF;
+    loop {
+        if let Ok(response) = send_request().await {
+            return response;
+        }
+        tokio::time::sleep(backoff).await;
+        backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
+    }
+}
+
+/// Waits for an event of this kind on a key that `matches` selects, and returns the key. Returns
+/// `None` if the history that may contain the event was compacted. The caller must then read the
+/// keys again.
+pub(super) async fn wait_event(
+    watch: Watch,
+    kind: EventType,
+    matches: impl Fn(&KeyValue) -> bool,
+) -> Result<Option<KeyValue>> {
+    let mut watcher: Watcher = match watch.await {
+        Err(Error::Compacted { .. }) => return Ok(None),
+        watcher => watcher?,
+    };
     while let Some(response) = watcher.next().await {
         let response = match response {
             Err(Error::Compacted { .. }) => return Ok(None),
             response => response?,
         };
-        let matching = response.events.into_iter().find(|event| event.r#type() == kind);
-        if matching.is_some() {
-            return Ok(matching);
+        let events = response.events.into_iter().filter(|event| event.r#type() == kind);
+        if let Some(kv) = events.filter_map(|event| event.kv).find(&matches) {
+            return Ok(Some(kv));
         }
     }
     Err(Error::Unexpected("lost watcher waiting for an event"))
 }
 
-/// Waits until this key, which existed at `revision`, is deleted. May return earlier, so the caller
-/// must read the key again.
-pub(super) async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> Result<()> {
+/// Waits until this key, which existed at `revision`, is deleted. Returns false if it stops before
+/// it has seen that. The caller must then read the key again.
+pub(super) async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> Result<bool> {
     let watch = client.watch(key).start_revision(revision.saturating_add(1));
-    match wait_event(watch, EventType::Delete).await {
+    match wait_event(watch, EventType::Delete, |_| true).await {
         Err(error) if is_temporary(client, &error) => {
             tokio::time::sleep(RETRY_BACKOFF).await;
-            Ok(())
+            Ok(false)
         }
-        result => result.map(drop),
-    }
-}
-
-/// Waits until all keys with this prefix that were created up to a revision are deleted. It always
-/// waits for the newest of them, so that a deletion wakes only one of many waiters, which avoids a
-/// thundering herd.
-pub(super) async fn wait_deletes(
-    client: &Client,
-    prefix: &str,
-    create_revision: i64,
-) -> Result<()> {
-    loop {
-        let newest =
-            || client.get(prefix).last_by(SortTarget::Create).max_create_revision(create_revision);
-        let response = retry_transient(client, newest).await?;
-        let Some(kv) = response.kvs.first() else { return Ok(()) };
-        wait_delete(client, kv.key.clone(), response.header().revision).await?;
+        result => result.map(|deleted| deleted.is_some()),
     }
 }
 

@@ -5,10 +5,11 @@ use bytes::Bytes;
 use super::Session;
 use super::attempt::{Attempt, Enqueued, Turn};
 use super::key::lease_name;
+use super::key_set::KeySet;
 use super::session::wait_for_predecessors;
-use crate::ResponseHeader;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison};
+use crate::{ResponseHeader, SortTarget};
 
 /// A distributed mutex. Sessions acquire it in FIFO order.
 ///
@@ -33,7 +34,7 @@ use crate::op::{Compare, Comparison};
 #[derive(Debug)]
 pub struct Mutex {
     session: Session,
-    prefix: String,
+    contenders: KeySet,
     key: Bytes,
     /// The revision at which the key was created; 0 while the lock is not held.
     create_revision: i64,
@@ -46,10 +47,10 @@ impl Mutex {
     /// Makes a lock with this name, which is not held yet.
     #[must_use]
     pub fn new(session: &Session, prefix: &str) -> Self {
-        let prefix = format!("{prefix}/");
-        let key = Bytes::from(format!("{prefix}{}", lease_name(session.lease())));
+        let contenders = KeySet::contenders(prefix);
+        let key = Bytes::from(format!("{prefix}/{}", lease_name(session.lease())));
         let header = ResponseHeader::default();
-        Self { session: session.clone(), prefix, key, create_revision: 0, turn: None, header }
+        Self { session: session.clone(), contenders, key, create_revision: 0, turn: None, header }
     }
 
     /// Acquires the lock. Waits for it as long as the session lives: the place in the queue is kept
@@ -63,11 +64,11 @@ impl Mutex {
     pub async fn lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
         let turn = self.session.turn(&attempt, self.turn.as_ref()).await?;
-        let Enqueued { mut header, create_revision, is_first, .. } =
+        let Enqueued { mut header, create_revision, older_key, .. } =
             self.enqueue_key(&attempt).await?;
-        if !is_first {
+        if older_key.is_some() {
             let response =
-                wait_for_predecessors(&self.session, &self.prefix, &attempt, create_revision)
+                wait_for_predecessors(&self.session, &self.contenders, &attempt, create_revision)
                     .await?;
             header = response.header.unwrap_or_default();
         }
@@ -89,7 +90,16 @@ impl Mutex {
     pub async fn try_lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
         let turn = attempt.try_turn(self.turn.as_ref()).ok_or(Error::Locked)?;
-        let Enqueued { header, create_revision, is_first, .. } = self.enqueue_key(&attempt).await?;
+        let Enqueued { header, create_revision, older_key, .. } =
+            self.enqueue_key(&attempt).await?;
+        let is_first = match older_key {
+            None => true,
+            Some(key) if self.contenders.contains(&key) => false,
+            Some(_) => {
+                let first = self.contenders.first_by(self.session.client(), SortTarget::Create);
+                first.await?.kv.is_some_and(|kv| kv.create_revision == create_revision)
+            }
+        };
         if !is_first {
             attempt.leave().await;
             return Err(Error::Locked);
@@ -103,7 +113,7 @@ impl Mutex {
 
     /// Puts the key into the queue, unless it is already there.
     async fn enqueue_key(&mut self, attempt: &Attempt) -> Result<Enqueued> {
-        let enqueued = attempt.enqueue_key("", &self.prefix).await?;
+        let enqueued = attempt.enqueue_key("", self.contenders.prefix()).await?;
         if self.create_revision != enqueued.create_revision {
             // The key has been recreated, so this value has lost the lock that it held.
             self.create_revision = 0;
@@ -120,7 +130,7 @@ impl Mutex {
     ///
     /// # Errors
     /// [`Error::LockReleased`] if this value has not acquired the lock, or has released it; another
-    /// error if the request fails. The client then keeps trying as long as the lease can live.
+    /// error if the request fails. The client then keeps trying as long as the lease is renewed.
     pub async fn unlock(&mut self) -> Result<()> {
         if self.create_revision == 0 {
             return Err(Error::LockReleased);

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::Session;
-use super::key::{retry_transient, wait_delete};
-use crate::SortTarget;
+use super::key_set::KeySet;
+use super::session::wait_for_predecessors;
 use crate::error::{Error, Result};
 
 /// A lock that many can hold for reading, or one for writing. It is granted in FIFO order.
@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 #[derive(Debug)]
 pub struct RwMutex {
     session: Session,
-    prefix: String,
+    name: String,
     holder: Option<Holder>,
 }
 
@@ -30,7 +30,7 @@ impl RwMutex {
     /// The lock of this name.
     #[must_use]
     pub fn new(session: &Session, prefix: &str) -> Self {
-        Self { session: session.clone(), prefix: format!("{prefix}/"), holder: None }
+        Self { session: session.clone(), name: prefix.to_owned(), holder: None }
     }
 
     /// Acquires the lock for reading, after all writers that requested it earlier. Waits as long as
@@ -59,34 +59,27 @@ impl RwMutex {
     }
 
     async fn acquire(&mut self, may_write: bool) -> Result<()> {
-        match &self.holder {
-            Some(_) if self.session.is_done() => return Err(Error::SessionExpired),
-            Some(holder) if holder.may_write || !may_write => return Ok(()),
-            // This value would wait for itself.
-            Some(_) => self.unlock().await?,
-            None => {}
-        }
-        let (kind, blocking_prefix) = if may_write { ("write", "") } else { ("read", "write") };
-        let key_prefix = format!("{}{kind}", self.prefix);
-        let (attempt, create_revision) = self.session.enqueue_unique_key(&key_prefix).await?;
-        let client = self.session.client();
-        let blocking_prefix = format!("{}{blocking_prefix}", self.prefix);
-        let waiting = async {
-            loop {
-                let last_blocker = || {
-                    let last_blocker =
-                        client.get(blocking_prefix.as_str()).last_by(SortTarget::Mod);
-                    last_blocker.max_mod_revision(create_revision.saturating_sub(1))
-                };
-                let response = retry_transient(client, last_blocker).await?;
-                let header = response.header.unwrap_or_default();
-                let Some(kv) = response.kvs.into_iter().next() else { break };
-                wait_delete(client, kv.key, header.revision).await?;
+        if let Some(holder) = &self.holder {
+            if self.session.is_done() {
+                return Err(Error::SessionExpired);
             }
-            // The older keys are gone, but the key of this attempt may be gone, too.
-            attempt.confirm(create_revision).await
+            // The lock is gone once an `unlock` has begun, even if that was dropped or has failed.
+            let keys = self.session.keys();
+            let is_held = keys.is_held(self.session.client(), &holder.key, holder.create_revision);
+            if is_held && (holder.may_write || !may_write) {
+                return Ok(());
+            }
+            // This value would wait for itself.
+            self.unlock().await?;
+        }
+        let writers = format!("{}/write", self.name);
+        let (key_prefix, blockers) = if may_write {
+            (writers, KeySet::contenders(&self.name))
+        } else {
+            (format!("{}/read", self.name), KeySet::numbered(&writers))
         };
-        self.session.while_alive(waiting).await?;
+        let (attempt, create_revision) = self.session.enqueue_unique_key(&key_prefix).await?;
+        wait_for_predecessors(&self.session, &blockers, &attempt, create_revision).await?;
         let key = attempt.key().clone();
         self.session.hold(attempt, create_revision)?;
         self.holder = Some(Holder { key, create_revision, may_write });
@@ -100,7 +93,7 @@ impl RwMutex {
     ///
     /// # Errors
     /// [`Error::LockReleased`] if this value has not acquired the lock, or has released it; another
-    /// error if the request fails. The client then keeps trying as long as the lease can live.
+    /// error if the request fails. The client then keeps trying as long as the lease is renewed.
     pub async fn unlock(&mut self) -> Result<()> {
         let Holder { key, create_revision, .. } =
             self.holder.as_ref().ok_or(Error::LockReleased)?;

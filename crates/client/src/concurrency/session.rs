@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use platform::uptime;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::attempt::{Attempt, SessionKeys, Turn};
-use super::key::{unique_key, wait_deletes};
+use super::attempt::{Attempt, Lifetime, SessionKeys, Turn};
+use super::key::unique_key;
+use super::key_set::KeySet;
 use crate::GetResponse;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -81,14 +83,14 @@ impl SessionBuilder {
     }
 
     async fn start(self) -> Result<Session> {
-        let (lease, ttl) = match self.lease {
-            Some(lease) => (lease, None),
+        let (lease, ttl, remaining) = match self.lease {
+            Some(lease) => (lease, None, None),
             None => {
-                let granted = self.client.lease_grant(self.ttl_s).await?;
-                (granted.id, u64::try_from(granted.ttl).ok().map(Duration::from_secs))
+                let (lease, ttl, expiry) = grant(&self.client, self.ttl_s).await?;
+                (lease, Some(ttl), Some(expiry.saturating_sub(uptime())))
             }
         };
-        let mut keep_alive = self.client.keep_alive(lease, ttl);
+        let mut keep_alive = self.client.keep_alive(lease, remaining);
         let deadline = keep_alive.deadline().clone();
         let (sender, done) = watch::channel(false);
         let (deadline_sender, confirmed_deadline) = watch::channel(None);
@@ -110,6 +112,22 @@ impl SessionBuilder {
         let ttl = ttl.unwrap_or(Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1)));
         Ok(Session { client: self.client, lease, ttl, keep_alive_task, keys })
     }
+}
+
+/// Grants a lease. Returns its ID, its TTL, and the [`uptime`] before which it does not expire.
+/// That counts from the request, since the response may have been delayed.
+async fn grant(client: &Client, ttl_s: i64) -> Result<(i64, Duration, Duration)> {
+    let mut requested_at = uptime();
+    let granted = client.lease_grant(ttl_s).await?;
+    let ttl = Duration::from_secs(u64::try_from(granted.ttl).unwrap_or(0));
+    if uptime().saturating_sub(requested_at) > ttl / 2 {
+        // The call may have waited for a connection. Only a renewal shows how much time is left.
+        let renewed_at = uptime();
+        if client.lease_keep_alive_once(granted.id).await.is_ok() {
+            requested_at = renewed_at;
+        }
+    }
+    Ok((granted.id, ttl, requested_at.saturating_add(ttl)))
 }
 
 impl IntoFuture for SessionBuilder {
@@ -163,7 +181,11 @@ impl Session {
 
     /// Begins an attempt to get something, such as a lock, with this key.
     pub(super) fn attempt(&self, key: Bytes) -> Attempt {
-        Attempt::new(&self.client, &self.keys, self.ttl, key)
+        Attempt::new(&self.client, &self.keys, self.lifetime(), key)
+    }
+
+    fn lifetime(&self) -> Lifetime {
+        Lifetime { ttl: self.ttl, done: self.keep_alive_task.done.clone() }
     }
 
     /// Waits for [`Attempt::turn`] as long as the session lives.
@@ -221,9 +243,7 @@ impl Session {
     ///
     /// The future can be dropped at any time.
     pub async fn done(&self) {
-        let mut done = self.keep_alive_task.done.clone();
-        // If the sender is gone, the task has ended, too.
-        let _ = done.wait_for(|is_done| *is_done).await;
+        self.lifetime().done().await;
     }
 
     /// Whether the lease is no longer kept alive, or was not renewed in time, for example because
@@ -253,16 +273,16 @@ impl Session {
     }
 }
 
-/// Waits until all keys of the queue that are older than this attempt's are deleted. Fails if the
+/// Waits until all keys of the set that are older than this attempt's are deleted. Fails if the
 /// session ends.
 pub(super) async fn wait_for_predecessors(
     session: &Session,
-    prefix: &str,
+    blockers: &KeySet,
     attempt: &Attempt,
     create_revision: i64,
 ) -> Result<GetResponse> {
     let waiting = async {
-        wait_deletes(session.client(), prefix, create_revision.saturating_sub(1)).await?;
+        blockers.wait_for_older(session.client(), create_revision).await?;
         // The older keys are gone, but the key of this attempt may be gone, too.
         attempt.confirm(create_revision).await
     };
@@ -275,7 +295,6 @@ mod tests {
 
     use crate::{Client, Config};
 
-    /// A session gives up releasing its keys after its TTL.
     #[test]
     fn a_session_has_the_ttl_that_was_granted() {
         embedded::run(async {

@@ -86,17 +86,16 @@ impl Stm {
     where
         F: Future<Output = Result<()>>,
     {
-        let mut prefetched = BTreeMap::new();
+        let mut state = State::default();
         loop {
-            let state = Mutex::new(State { prefetched, ..State::default() });
             let client = self.client.clone();
             let isolation = self.isolation;
-            let txn = StmTxn(Arc::new(Shared { client, isolation, state }));
+            let txn = StmTxn(Arc::new(Shared { client, isolation, state: Mutex::new(state) }));
             txn.fetch(&self.prefetch).await?;
             apply(txn.clone()).await?;
-            prefetched = match txn.commit().await? {
+            state = match txn.commit().await? {
                 Ok(response) => return Ok(response),
-                Err(current_values) => current_values,
+                Err(next_run) => next_run,
             };
         }
     }
@@ -120,9 +119,10 @@ struct Shared {
 struct State {
     read_set: BTreeMap<Bytes, GetResponse>,
     write_set: BTreeMap<Bytes, Op>,
-    /// What was read when the previous run could not be committed, all as of one revision.
+    /// What was read when the previous run could not be committed, as of `base_revision`.
     prefetched: BTreeMap<Bytes, GetResponse>,
-    /// The revision of the first read. Serializable transactions use it for all further reads.
+    /// The revision that all reads of a serializable run see: that of its first response, or of the
+    /// failed commit before it.
     base_revision: Option<i64>,
 }
 
@@ -185,59 +185,67 @@ impl StmTxn {
 
     /// Reads keys that were not read yet.
     async fn fetch(&self, keys: &[Bytes]) -> Result<()> {
-        let (unread_keys, base_revision) = self.state().unread_keys(keys);
-        if unread_keys.is_empty() {
+        loop {
+            let (unread_keys, base_revision) = self.state().unread_keys(keys);
+            if unread_keys.is_empty() {
+                return Ok(());
+            }
+            let response = self.read(&unread_keys, base_revision).await?;
+            let revision = base_revision.unwrap_or(response.header().revision);
+            let mut state = self.state();
+            // Of several first reads at a time, the first response sets the revision.
+            if self.is_serializable() && *state.base_revision.get_or_insert(revision) != revision {
+                continue;
+            }
+            for (key, range) in pair_with_responses(unread_keys, response)? {
+                // If a key was read twice at the same time, the first response counts.
+                state.read_set.entry(key).or_insert(range);
+            }
             return Ok(());
         }
-        let get = |key: &Bytes| {
-            let get = Get::new(key.clone());
-            match (self.is_serializable(), base_revision) {
-                (true, Some(base_revision)) => get.revision(base_revision).serializable(),
-                (true, None) => get,
-                (false, _) => get.serializable(),
-            }
-        };
-        let mut txn: Txn<Client> = self.0.client.txn();
-        for key in &unread_keys {
-            txn = txn.then(get(key));
-        }
-        let response = txn.await?;
-        let mut state = self.state();
-        if state.base_revision.is_none() {
-            state.base_revision = Some(response.header().revision);
-        }
-        for (key, range) in pair_with_responses(unread_keys, response)? {
-            // If a key was read twice at the same time, the first response counts.
-            state.read_set.entry(key).or_insert(range);
-        }
-        Ok(())
     }
 
-    /// Commits the transaction. If it has to run again instead, the inner error has what a
-    /// serializable transaction needs for that: the current values of the keys that it has read.
-    async fn commit(&self) -> Result<Result<TxnResponse, BTreeMap<Bytes, GetResponse>>> {
+    /// Reads keys at this revision, or else at the current one.
+    async fn read(&self, keys: &[Bytes], revision: Option<i64>) -> Result<TxnResponse> {
+        let gets = keys.iter().map(|key| Get::new(key.clone()).revision(revision.unwrap_or(0)));
+        if revision.is_some() || !self.is_serializable() {
+            let local_gets = gets.clone().map(Get::serializable);
+            match local_gets.fold(self.0.client.txn(), Txn::then).await {
+                // This member lags behind the one that served the first read.
+                Err(error) if error.is(api::Error::FutureRev) => {}
+                result => return result,
+            }
+        }
+        gets.fold(self.0.client.txn(), Txn::then).await
+    }
+
+    /// Commits the transaction. If it has to run again instead, the inner error is the state with
+    /// which that run begins.
+    async fn commit(&self) -> Result<Result<TxnResponse, State>> {
         let mut txn = self.0.client.txn();
-        let mut keys_to_reread: Vec<Bytes> = Vec::new();
-        {
+        let keys_to_reread: Vec<Bytes> = {
             let state = self.state();
-            for condition in state.conditions(self.0.isolation) {
-                txn = txn.when(condition);
-            }
-            for write in state.write_set.values() {
-                txn = txn.then(write.clone());
-            }
-            if self.is_serializable() {
-                keys_to_reread.extend(state.read_set.keys().cloned());
-            }
-        }
-        for key in &keys_to_reread {
-            txn = txn.otherwise(Get::new(key.clone()));
-        }
-        let response = txn.await?;
+            txn = state.conditions(self.0.isolation).into_iter().fold(txn, Txn::when);
+            txn = state.write_set.values().cloned().fold(txn, Txn::then);
+            let count = match self.0.isolation {
+                Isolation::SerializableSnapshot | Isolation::Serializable => state.read_set.len(),
+                // etcd evaluates a transaction without operations on a member that may lag behind.
+                Isolation::RepeatableReads => usize::from(state.write_set.is_empty()),
+                Isolation::ReadCommitted => 0,
+            };
+            state.read_set.keys().take(count).cloned().collect()
+        };
+        let response =
+            keys_to_reread.iter().cloned().map(Get::new).fold(txn, Txn::otherwise).await?;
         if response.succeeded {
             return Ok(Ok(response));
         }
-        Ok(Err(pair_with_responses(keys_to_reread, response)?.into_iter().collect()))
+        if !self.is_serializable() {
+            return Ok(Err(State::default()));
+        }
+        let base_revision = Some(response.header().revision);
+        let prefetched = pair_with_responses(keys_to_reread, response)?.into_iter().collect();
+        Ok(Err(State { prefetched, base_revision, ..State::default() }))
     }
 }
 
@@ -246,9 +254,6 @@ impl State {
     fn unread_keys(&mut self, keys: &[Bytes]) -> (Vec<Bytes>, Option<i64>) {
         for key in keys {
             if let Some(prefetched) = self.prefetched.remove(key) {
-                if self.base_revision.is_none() {
-                    self.base_revision = Some(prefetched.header().revision);
-                }
                 self.read_set.insert(key.clone(), prefetched);
             }
         }
@@ -265,18 +270,14 @@ impl State {
             Compare::mod_revision(key.clone(), Comparison::Equal, mod_revision(response))
         };
         let mut conditions: Vec<Compare> = self.read_set.iter().map(is_unchanged).collect();
-        let first_read_revision =
-            self.read_set.values().map(|response| response.header().revision).min();
-        if let (Isolation::SerializableSnapshot, Some(first_read_revision)) =
-            (isolation, first_read_revision)
+        // A run that has read nothing depends on no revision.
+        if let (Isolation::SerializableSnapshot, Some(base_revision), false) =
+            (isolation, self.base_revision, self.read_set.is_empty())
         {
-            conditions.extend(self.write_set.keys().map(|key| {
-                Compare::mod_revision(
-                    key.clone(),
-                    Comparison::Less,
-                    first_read_revision.saturating_add(1),
-                )
-            }));
+            let next_revision = base_revision.saturating_add(1);
+            let is_older =
+                |key: &Bytes| Compare::mod_revision(key.clone(), Comparison::Less, next_revision);
+            conditions.extend(self.write_set.keys().map(is_older));
         }
         conditions
     }

@@ -7,6 +7,7 @@ fn errors_report_whether_the_call_may_have_taken_effect() {
     let reason = || Some("no leader".to_owned());
     for (error, expected) in [
         (Error::from(api::Error::Timeout), true),
+        (api::Error::NoSpace.into(), true),
         (api::Error::NoLeader.into(), false),
         (api::Error::LeaseNotFound.into(), false),
         (status(Code::Unavailable), true),

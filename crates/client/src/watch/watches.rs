@@ -62,6 +62,9 @@ pub(crate) struct Watches {
     /// known which.
     rejections: Vec<Error>,
     requests: VecDeque<WatchRequest>,
+    /// The progress requests on this stream without a response. A server ignores those that it
+    /// cannot answer at once.
+    unanswered_progress_requests: usize,
 }
 
 #[derive(Debug)]
@@ -75,6 +78,21 @@ struct WatcherState {
     id: Option<i64>,
     /// The fragments of the current response that have arrived so far.
     fragments: Vec<Event>,
+    earlier_progress: EarlierProgress,
+}
+
+/// The responses to progress requests that were sent before a watcher was requested.
+///
+/// etcd may send them after the response that creates the watcher, but they do not cover it.
+/// DIFF(etcd): clientv3 delivers them, and skips the watcher's history if the stream then breaks.
+#[derive(Clone, Copy, Debug, Default)]
+struct EarlierProgress {
+    /// How many may still arrive.
+    count: usize,
+    /// The revision at which the watcher was created. None of them has a higher one.
+    revision_max: i64,
+    /// Progress was requested again since, so a response may be for this watcher after all.
+    is_requested_again: bool,
 }
 
 impl Watches {
@@ -93,6 +111,7 @@ impl Watches {
                     is_requested: false,
                     id: None,
                     fragments: Vec::new(),
+                    earlier_progress: EarlierProgress::default(),
                 };
                 self.watchers.insert(watcher.queue.key(), watcher);
             }
@@ -104,11 +123,17 @@ impl Watches {
             }
             // Without watchers, no progress has to be reported.
             Command::Progress if self.watchers.is_empty() => {}
-            Command::Progress => {
-                let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                self.requests.push_back(WatchRequest { request_union: Some(progress) });
-            }
+            Command::Progress => self.request_progress(),
         }
+    }
+
+    fn request_progress(&mut self) {
+        self.unanswered_progress_requests += 1;
+        for watcher in self.watchers.values_mut() {
+            watcher.earlier_progress.is_requested_again = true;
+        }
+        let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+        self.requests.push_back(WatchRequest { request_union: Some(progress) });
     }
 
     /// Returns the next request to send.
@@ -126,6 +151,8 @@ impl Watches {
             let watcher = self.watchers.get_mut(&key).filter(|watcher| !watcher.is_requested);
             let Some(watcher) = watcher else { continue };
             watcher.is_requested = true;
+            let count = self.unanswered_progress_requests;
+            watcher.earlier_progress = EarlierProgress { count, ..EarlierProgress::default() };
             self.last_request_number += 1;
             self.in_flight_creates.insert(self.last_request_number, key);
             if self.id_mode == WatchIdMode::Untried && !self.pending_creates.is_empty() {
@@ -146,6 +173,7 @@ impl Watches {
         self.id_mode = WatchIdMode::Unknown;
         self.rejections.clear();
         self.requests.clear();
+        self.unanswered_progress_requests = 0;
         self.pending_creates.clear();
         for (&key, watcher) in &mut self.watchers {
             watcher.is_requested = false;
@@ -180,9 +208,7 @@ impl Watches {
         }
         let header = response.header.unwrap_or_default();
         if response.watch_id == NO_ID && !response.canceled {
-            for watcher in self.watchers.values_mut().filter(|watcher| watcher.id.is_some()) {
-                watcher.deliver_progress(header);
-            }
+            self.broadcast_progress(header);
             return Ok(());
         }
         let Some(&key) = self.keys_by_watch_id.get(&response.watch_id) else {
@@ -201,6 +227,8 @@ impl Watches {
             return Ok(());
         }
         let Some(watcher) = self.watchers.get_mut(&key) else { return Ok(()) };
+        // The server sends its responses to watchers and to progress requests in order.
+        watcher.earlier_progress.count = 0;
         let has_capacity =
             if response.events.is_empty() && !response.fragment && watcher.fragments.is_empty() {
                 watcher.deliver_progress(header)
@@ -214,6 +242,31 @@ impl Watches {
             self.cancel(response.watch_id);
         }
         Ok(())
+    }
+
+    /// Delivers the response to a progress request to the watchers that it is known to cover.
+    fn broadcast_progress(&mut self, header: pb::ResponseHeader) {
+        self.unanswered_progress_requests = self.unanswered_progress_requests.saturating_sub(1);
+        let mut should_repeat = false;
+        for watcher in self.watchers.values_mut() {
+            let earlier = watcher.earlier_progress;
+            watcher.earlier_progress.count = earlier.count.saturating_sub(1);
+            if watcher.id.is_none() {
+                continue;
+            }
+            if earlier.count == 0 || header.revision > earlier.revision_max {
+                watcher.earlier_progress.count = 0;
+                watcher.deliver_progress(header);
+            } else if header.revision < watcher.request.start_revision {
+                // The watcher has no events up to this revision.
+                watcher.deliver_progress(header);
+            } else {
+                should_repeat |= earlier.is_requested_again;
+            }
+        }
+        if should_repeat {
+            self.request_progress();
+        }
     }
 
     /// Handles the response to the request that creates a watcher.
@@ -283,6 +336,7 @@ impl Watches {
         };
         self.keys_by_watch_id.insert(id, watcher.queue.key());
         watcher.id = Some(id);
+        watcher.earlier_progress.revision_max = header.revision;
         // kine returns no revision here. Resuming after revision 0 would replay the whole history.
         if watcher.request.start_revision == 0 && header.revision > 0 {
             // DIFF(etcd): a watch of new events begins after this revision, even if the stream
@@ -331,13 +385,17 @@ impl WatcherState {
     fn deliver_events(
         &mut self,
         header: pb::ResponseHeader,
-        events: Vec<Event>,
+        mut events: Vec<Event>,
         is_fragment: bool,
     ) -> bool {
         let start_revision = self.request.start_revision;
         let mod_revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        self.fragments
-            .extend(events.into_iter().filter(|event| mod_revision(event) >= start_revision));
+        events.retain(|event| mod_revision(event) >= start_revision);
+        if self.fragments.is_empty() {
+            self.fragments = events;
+        } else {
+            self.fragments.append(&mut events);
+        }
         if is_fragment {
             return true;
         }

@@ -171,6 +171,22 @@ fn a_mirror_gets_everything_once() {
 }
 
 #[test]
+fn a_mirror_of_a_revision_that_is_not_positive_keeps_the_current_one() {
+    with_member(async |client| {
+        for revision in [0, -1, i64::MIN] {
+            let prefix = format!("{revision}/");
+            let mut syncer = Syncer::new(&client, prefix.as_str()).revision(revision);
+            let mut base = syncer.sync_base().await.expect("a base");
+            let put = client.put(prefix, "").await.expect("put");
+            assert_eq!(base.next().await.expect("a part").expect("a part").kvs, []);
+            let mut updates = syncer.sync_updates().await.expect("a watcher");
+            let update = updates.next().await.expect("updates").expect("updates");
+            assert_eq!(update.events[0].kv().mod_revision, put.header().revision);
+        }
+    });
+}
+
+#[test]
 fn the_pages_of_a_mirror_are_bounded_and_lose_no_key() {
     with_member(async |client| {
         // There are enough keys for near range ends, in series that end with large gaps.

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use x509::Validity;
 
 use super::{CheckResults, Cluster};
-use crate::Severity::{Critical, Warning};
-use crate::text::{DAY, date, format_duration};
-
-/// A certificate is reported when it has this little time left. For a short-lived one, which is
-/// rotated automatically, the limits are a quarter and a tenth of its lifetime.
-const WARNING_SECONDS: i64 = 30 * DAY;
-const CRITICAL_SECONDS: i64 = 7 * DAY;
+use crate::Severity::{Critical, Info, Warning};
+use crate::state::{Certificate, OwnCertificate};
+use crate::text::{date, format_duration};
+use crate::thresholds::{CERTIFICATE_CRITICAL, CERTIFICATE_WARNING};
 
 /// Our server reports each certificate that it uses, including CAs. etcd does not.
 const EXPIRY_METRIC: &str = "etcd_tls_certificate_expiration_timestamp_seconds";
+const LIFETIME_METRIC: &str = "etcd_tls_certificate_lifetime_seconds";
+/// The labels that tell a member's certificates apart.
+const PLACE_LABELS: [&str; 3] = ["file", "kind", "position"];
 
 /// The certificates by their expiry and their common name.
 type Inventory = BTreeMap<CertificateId, CertificateInfo>;
@@ -29,11 +29,13 @@ struct CertificateId {
 /// What is known about a certificate.
 #[derive(Default)]
 struct CertificateInfo {
-    /// Known only if a listener presents the certificate.
+    /// Unknown if only a member of an older release reports the certificate.
     not_before: Option<i64>,
     /// Whether it is a member's leaf certificate. Others may be left over in a CA bundle after
     /// rotation.
     is_leaf: bool,
+    /// Whether the doctor presents it.
+    is_doctors: bool,
     /// One line of evidence for each listener or file in which it was found.
     sources: Vec<String>,
 }
@@ -46,6 +48,10 @@ pub(super) fn check_client_certificates(cluster: &Cluster<'_>, results: &mut Che
         peer_listeners.filter_map(|listener| listener.chain.as_ref().ok()).flatten().collect();
     for node in &cluster.reachable {
         let Ok(metrics) = &node.last.metrics else { continue };
+        let lifetimes: BTreeMap<_, _> = metrics
+            .series(LIFETIME_METRIC)
+            .map(|(series, lifetime)| (PLACE_LABELS.map(|name| series.label(name)), lifetime))
+            .collect();
         for (series, expiry) in metrics.series(EXPIRY_METRIC) {
             let label = |name| series.label(name).unwrap_or_default();
             let key =
@@ -54,11 +60,19 @@ pub(super) fn check_client_certificates(cluster: &Cluster<'_>, results: &mut Che
                 cert.validity.not_after == key.not_after && cert.common_name == key.name
             });
             if inventory.contains_key(&key) || !is_peer_cert {
+                let lifetime = lifetimes.get(&PLACE_LABELS.map(|name| series.label(name)));
                 let entry = inventory.entry(key).or_default();
+                let not_before = lifetime.map(|lifetime| (expiry - lifetime) as i64);
+                entry.not_before = entry.not_before.or(not_before);
                 entry.is_leaf |= label("kind") == "own";
                 entry.sources.push(format!("{} has it in {}", node.name(), label("file")));
             }
         }
+    }
+    for OwnCertificate { certificate, file, is_leaf } in &cluster.state.own_certificates {
+        let entry = add(&mut inventory, certificate, format!("this client has it in {file}"));
+        entry.is_leaf |= is_leaf;
+        entry.is_doctors |= is_leaf;
     }
     check_validity(inventory, cluster.now, results);
 }
@@ -86,15 +100,24 @@ fn presented_certificates(
             &[]
         });
         for (position, certificate) in chain.iter().enumerate() {
-            let Validity { not_before, not_after } = certificate.validity;
-            let id = CertificateId { not_after, name: certificate.common_name.clone() };
-            let entry = inventory.entry(id).or_default();
-            entry.not_before = Some(not_before);
-            entry.is_leaf |= position == 0;
-            entry.sources.push(format!("{} shows it", listener.url));
+            let source = format!("{} shows it", listener.url);
+            add(&mut inventory, certificate, source).is_leaf |= position == 0;
         }
     }
     inventory
+}
+
+fn add<'a>(
+    inventory: &'a mut Inventory,
+    certificate: &Certificate,
+    source: String,
+) -> &'a mut CertificateInfo {
+    let Validity { not_before, not_after } = certificate.validity;
+    let id = CertificateId { not_after, name: certificate.common_name.clone() };
+    let entry = inventory.entry(id).or_default();
+    entry.not_before = Some(not_before);
+    entry.sources.push(source);
+    entry
 }
 
 /// The lifetime of a certificate whose start is unknown. It shortens no warning period.
@@ -104,22 +127,28 @@ fn check_validity(inventory: Inventory, now: i64, results: &mut CheckResults) {
     if inventory.is_empty() {
         results.skip("no URL has TLS");
     }
-    for (CertificateId { not_after, name }, CertificateInfo { not_before, is_leaf, sources }) in
-        inventory
-    {
+    for (CertificateId { not_after, name }, info) in inventory {
+        let CertificateInfo { not_before, is_leaf, is_doctors, sources } = info;
         let seconds_to_expiry = not_after.saturating_sub(now);
         let lifetime =
             not_before.map_or(UNBOUNDED_LIFETIME, |start| not_after.saturating_sub(start));
-        let (problem, is_urgent) = match not_before {
-            Some(start) if start > now => (format!("is not valid before {}", date(start)), true),
-            _ if seconds_to_expiry < 0 => ("has expired".to_owned(), true),
-            _ if seconds_to_expiry < WARNING_SECONDS.min(lifetime / 4) => (
-                format!("expires in {}", format_duration(seconds_to_expiry)),
-                seconds_to_expiry < CRITICAL_SECONDS.min(lifetime / 10),
-            ),
+        let urgent = if is_leaf { Critical } else { Warning };
+        let expires = format!("expires in {}", format_duration(seconds_to_expiry));
+        let (severity, problem) = match not_before {
+            Some(start) if start > now => (urgent, format!("is not valid before {}", date(start))),
+            _ if seconds_to_expiry < 0 => (urgent, "has expired".to_owned()),
+            _ if seconds_to_expiry < CERTIFICATE_CRITICAL.for_lifetime(lifetime) => {
+                (urgent, expires)
+            }
+            _ if seconds_to_expiry < CERTIFICATE_WARNING.for_lifetime(lifetime) => {
+                (Warning, expires)
+            }
+            // A person's certificate may be short-lived without being rotated.
+            _ if is_doctors && seconds_to_expiry < CERTIFICATE_WARNING.seconds => (Info, expires),
             _ => continue,
         };
         let remedy = match is_leaf {
+            true if is_doctors => "# Replace its file and its key, on each client that uses them.",
             true => {
                 "# Replace its file and its key. Members read both again for each new connection."
             }
@@ -128,7 +157,7 @@ fn check_validity(inventory: Inventory, now: i64, results: &mut CheckResults) {
             }
         };
         results.add_finding(
-            if is_urgent && is_leaf { Critical } else { Warning },
+            severity,
             format!("the certificate {name:?} {problem}"),
             std::iter::once(format!("it is valid until {}", date(not_after))).chain(sources),
             [remedy, "# With kubeadm: kubeadm certs renew all"],

@@ -5,6 +5,7 @@ use metrics::Tail;
 use super::{CheckResults, Cluster, Node, standby};
 use crate::Severity::{self, Critical, Info, Warning};
 use crate::text::{HOUR, format_duration};
+use crate::thresholds::{LEADER_CHANGES_AN_HOUR, SLOW_FSYNC_SECONDS};
 
 /// A disk latency histogram. The thresholds are bucket bounds, in seconds.
 struct DiskOperation {
@@ -13,12 +14,11 @@ struct DiskOperation {
     slow_seconds: f64,
 }
 
-/// An fsync is slow if it exceeds the default heartbeat interval.
 const DISK_OPERATIONS: [DiskOperation; 2] = [
     DiskOperation {
         histogram: "etcd_disk_wal_fsync_duration_seconds",
         name: "syncs of the log",
-        slow_seconds: 0.128,
+        slow_seconds: SLOW_FSYNC_SECONDS,
     },
     DiskOperation {
         histogram: "etcd_disk_backend_commit_duration_seconds",
@@ -42,10 +42,6 @@ const MTU_REMEDY: [&str; 2] = [
     "# Find the largest SIZE that passes with ping -M do -s SIZE PEER, between the members and from this host to them.",
     "# Then lower the MTU of the interfaces to SIZE plus 28. See docs/tasks/slow-requests.md.",
 ];
-
-/// The leader changes too often if it has changed this many times, and more than once in an hour on
-/// average.
-const LEADER_CHANGES_MIN: i64 = 4;
 
 /// A member lags if it lacks this many of the entries that were committed before the observation.
 const LAG_ENTRIES_MIN: u64 = 100;
@@ -239,7 +235,7 @@ pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
         // The first leader after startup counts as a change.
         let leader_changes =
             node.number("etcd_server_leader_changes_seen_total", results)?.saturating_sub(1);
-        if leader_changes < LEADER_CHANGES_MIN {
+        if leader_changes < LEADER_CHANGES_AN_HOUR {
             return None;
         }
         let uptime = node.uptime(cluster.now, results)?;
@@ -248,7 +244,9 @@ pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
             node.name(),
             format_duration(uptime)
         );
-        if leader_changes > uptime / HOUR { Some(evidence) } else { None }
+        // The counter has no times, so only the average can show that an hour had so many.
+        (leader_changes.saturating_mul(HOUR) / uptime.max(1) >= LEADER_CHANGES_AN_HOUR)
+            .then_some(evidence)
     });
     let evidence: Vec<String> = evidence.collect();
     if !evidence.is_empty() {

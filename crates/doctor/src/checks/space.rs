@@ -8,21 +8,17 @@ use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
 use crate::no_space::SpaceStatus;
 use crate::text::{DAY, MINUTE, format_duration, size};
-
-/// The percentages of the quota at which a database is too large.
-const QUOTA_WARNING_PERCENT: i64 = 80;
-const QUOTA_CRITICAL_PERCENT: i64 = 95;
+use crate::thresholds::{
+    DISK_FREE_BYTES_MIN, FORECAST_SECONDS, FRAGMENTED_BYTES_MIN, FRAGMENTED_PERCENT,
+    FRAGMENTED_QUOTA_DIVISOR, QUOTA_CRITICAL_PERCENT, QUOTA_WARNING_PERCENT,
+};
 
 /// Less growth during the observation is noise: the bytes in use vary by some pages with each
 /// commit.
 const GROWTH_BYTES_MIN: i64 = 1 << 20;
-/// The forecast warns if the quota will be reached within this time. With compaction, usage rises
-/// and falls periodically, so growth counts only if the next compaction may come too late.
-const HORIZON: i64 = DAY;
+/// With compaction, usage rises and falls periodically, and the observation sees only one slope. So
+/// growth counts only if the next compaction may come too late.
 const HORIZON_WITH_COMPACTIONS: i64 = 15 * MINUTE;
-
-/// Less free space is not worth a defragmentation, unless it is a tenth of the quota.
-const FREE_BYTES_MIN: i64 = 100 << 20;
 
 /// A disk stays full while its free space and the unused part of the database are less than this
 /// together.
@@ -98,14 +94,21 @@ fn steps_to_free_space(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     steps
 }
 
-/// The free bytes of a member's disk, if it is full.
+/// The free bytes of a member's disk, if auto-free counts it as full.
 fn free_bytes_if_disk_full(node: Node<'_>) -> Option<i64> {
     let space = SpaceStatus::of(&node.last.status, node.last.metrics.as_ref().ok());
     if space.is_disk_full { space.free } else { None }
 }
 
+/// The same for a member without auto-free, which exits instead of raising an alarm.
+fn free_bytes_if_about_to_exit(node: Node<'_>) -> Option<i64> {
+    let metrics = node.last.metrics.as_ref().ok().filter(|metrics| retention(metrics).is_none())?;
+    let free = metrics.value("etcd_server_disk_available_bytes")?;
+    (free < DISK_FREE_BYTES_MIN as f64).then_some(free as i64)
+}
+
 pub(super) fn disk(node: Node<'_>, results: &mut CheckResults) {
-    if let Some(free) = free_bytes_if_disk_full(node) {
+    if let Some(free) = free_bytes_if_disk_full(node).or(free_bytes_if_about_to_exit(node)) {
         results.add_finding(
             Critical,
             format!("the disk of {} is full", node.name()),
@@ -217,29 +220,30 @@ fn standby_quota(node: Node<'_>, quota: i64, voters_quota: i64, results: &mut Ch
 }
 
 pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let forecasts =
-        cluster.reachable.iter().filter(|node| !is_quota_exempt_standby(**node)).filter_map(
-            |node| {
-                let quota = quota_of(*node, results)?;
-                let in_use = node.last.status.db_size_in_use;
-                let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
-                if growth < GROWTH_BYTES_MIN {
-                    return None;
-                }
-                let rate = growth as f64 / node.elapsed.as_secs_f64();
-                let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
-                let is_compacted = node.number(COMPACT_REVISION_METRIC, results)? > 0;
-                let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
-                let evidence = format!(
-                    "{}; quota {}; grew by {} in {:.1} s",
-                    describe_db_size(*node),
-                    size(quota),
-                    size(growth),
-                    node.elapsed.as_secs_f64()
-                );
-                if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
-            },
-        );
+    let forecasts = cluster
+        .reachable
+        .iter()
+        .filter(|node| !is_quota_exempt_standby(**node))
+        .filter_map(|node| {
+            let quota = quota_of(*node, results)?;
+            let in_use = node.last.status.db_size_in_use;
+            let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
+            if growth < GROWTH_BYTES_MIN {
+                return None;
+            }
+            let rate = growth as f64 / node.elapsed.as_secs_f64();
+            let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
+            let is_compacted = node.number(COMPACT_REVISION_METRIC, results)? > 0;
+            let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { FORECAST_SECONDS };
+            let evidence = format!(
+                "{}; quota {}; grew by {} in {:.1} s",
+                describe_db_size(*node),
+                size(quota),
+                size(growth),
+                node.elapsed.as_secs_f64()
+            );
+            if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
+        });
     let forecasts: Vec<(i64, String)> = forecasts.collect();
     if let Some(seconds_to_quota) =
         forecasts.iter().map(|(seconds_to_quota, _)| *seconds_to_quota).min()
@@ -260,11 +264,12 @@ pub(super) fn fragmentation(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for node in &cluster.reachable {
         let status = &node.last.status;
         let free = status.db_size.saturating_sub(status.db_size_in_use);
-        if free <= status.db_size_in_use {
+        if free.saturating_mul(100) <= status.db_size.saturating_mul(FRAGMENTED_PERCENT) {
             continue;
         }
-        let threshold =
-            quota_of(*node, results).map_or(FREE_BYTES_MIN, |quota| FREE_BYTES_MIN.min(quota / 10));
+        let threshold = quota_of(*node, results).map_or(FRAGMENTED_BYTES_MIN, |quota| {
+            FRAGMENTED_BYTES_MIN.min(quota / FRAGMENTED_QUOTA_DIVISOR)
+        });
         if free >= threshold {
             results.add_finding(
                 Warning,

@@ -6,6 +6,7 @@ use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
 use crate::state::{LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, is_superseded};
 use crate::text::format_duration;
+use crate::thresholds::STANDBY_LAG_SECONDS_MAX;
 
 const LAG_REVISIONS_METRIC: &str = "etcd_server_standby_lag_revisions";
 
@@ -86,14 +87,18 @@ pub(super) fn lag(cluster: &Cluster<'_>, node: Node<'_>, results: &mut CheckResu
         let title = format!("the standby {} has no space", node.name());
         results.add_finding(Warning, title, [shortage.to_string()], [&advice, &status_command]);
     }
-    if lag_seconds.is_some() && lag_seconds <= value(node, MAX_STALENESS_METRIC) {
+    let is_serving = lag_seconds.is_some() && lag_seconds <= value(node, MAX_STALENESS_METRIC);
+    if is_serving && lag_seconds <= Some(STANDBY_LAG_SECONDS_MAX) {
         let evidence = ["it is within --standby-max-staleness"];
         return results.add_finding(Info, summary, evidence, ["# To follow it:", &status_command]);
     }
     results.add_finding(
         Warning,
         summary,
-        ["it refuses to answer from its own data, and a takeover would lose what it lacks"],
+        [match is_serving {
+            true => "a takeover would lose what it lacks",
+            false => "it refuses to answer from its own data, and a takeover would lose what it lacks",
+        }],
         ["# Check its link to the voters, and its disk. If the first site is gone, see docs/tasks/standby.md.", &status_command],
     );
 }

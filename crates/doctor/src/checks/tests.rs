@@ -1,3 +1,6 @@
+mod backup;
+mod protection;
+
 use std::time::Duration;
 
 use client::ResponseHeader;
@@ -7,7 +10,7 @@ use cluster::releases::Condition;
 
 use super::*;
 use crate::Severity::{self, Critical, Info, Warning};
-use crate::state::{Certificate, Endpoint, Failure, Hashes, Identity, Sample, TlsListener};
+use crate::state::{Certificate, Endpoint, Failure, Hashes, Identity, Review, Sample, TlsListener};
 use crate::text::{DAY, HOUR};
 
 const NOW: i64 = 2_000_000_000;
@@ -73,6 +76,8 @@ fn healthy() -> ClusterState {
     };
     let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
     ClusterState {
+        own_certificates: Vec::new(),
+        reviews: [1, 2, 3].map(|id| (id, Ok(Some(Review::default())))).into(),
         v2_keys: Vec::new(),
         forced_by_flag: Vec::new(),
         auth_condition: Ok(None),
@@ -85,6 +90,7 @@ fn healthy() -> ClusterState {
         cluster_id: 7,
         members: Ok([1, 2, 3].map(member).to_vec()),
         hashes: hashes([(5, 50); 3]),
+        backup_reports: Vec::new(),
         tls_listeners: Vec::new(),
     }
 }
@@ -107,8 +113,9 @@ fn with_third_member(change: impl FnOnce(&mut Observation)) -> ClusterState {
     state
 }
 
+/// The healthy cluster has no protections, so that check is left to its own tests.
 fn report(state: &ClusterState) -> Report {
-    run_checks(state, &Options::default(), NOW)
+    run_checks(state, &Options { skip: [Check::Protection].into(), ..Options::default() }, NOW)
 }
 
 fn findings_of(state: &ClusterState) -> Vec<(&'static str, Severity)> {
@@ -125,8 +132,9 @@ fn failed_checks(state: &ClusterState) -> Vec<&'static str> {
 
 #[test]
 fn a_healthy_cluster_passes_all_checks_that_apply() {
-    let names = Check::ALL.map(Check::name);
-    assert_eq!(report(&healthy()).passed, names[..15]);
+    let mut names = Check::ALL.map(Check::name).to_vec();
+    names.retain(|name| *name != "protection" && !name.ends_with("certificates"));
+    assert_eq!(report(&healthy()).passed, names);
     assert!(findings_of(&healthy()).is_empty() && failed_checks(&healthy()).is_empty());
     let options = Options { skip: [Check::Quota].into(), ..Options::default() };
     let skipping = run_checks(&healthy(), &options, NOW);
@@ -272,7 +280,9 @@ fn no_check_passes_without_its_input_data() {
     let mut state = healthy();
     member(&mut state, 2).observation = Err(Failure::new("refused"));
     assert_eq!(findings_of(&state), [("reachability", Warning)]);
-    assert_eq!(failed_checks(&state), Check::ALL.map(Check::name));
+    let complete = run_checks(&state, &Options::default(), NOW);
+    let failed = complete.not_checked.iter().filter(|check| !check.skipped);
+    assert_eq!(Vec::from_iter(failed.map(|check| check.check)), Check::ALL.map(Check::name));
 
     let state =
         with_third_member(|observation| observation.last.metrics = Err(Failure::new("404")));
@@ -561,7 +571,8 @@ fn space_checks_use_the_quota_and_the_free_space() {
         (1946, 1900, vec![("quota", Critical)]),
         (109, 10, vec![]),
         (110, 10, vec![("fragmentation", Warning)]),
-        (400, 200, vec![]),
+        (500, 200, vec![]),
+        (501, 200, vec![("fragmentation", Warning)]),
     ] {
         let state = with_third_member(|observation| {
             for status in [&mut observation.first.status, &mut observation.last.status] {

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use client::Client;
 use dial::proxy::{Destination, Protocol, Proxies};
 use futures_util::future::join_all;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -21,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::URLS_MAX;
-use crate::state::{Certificate, Failure, Member, TlsListener};
+use crate::state::{Certificate, Failure, Member, OwnCertificate, TlsListener};
 use crate::{Check, Options};
 
 const SCHEME: &str = "https://";
@@ -56,6 +57,24 @@ pub(super) async fn gather(
         }
     };
     join_all(urls.into_iter().map(probe_listener)).await
+}
+
+/// The certificates that `client` presents, and those of its CA bundle.
+pub(super) fn own(client: &Client) -> Vec<OwnCertificate> {
+    let expiries = client.certificate_expiries().into_iter();
+    expiries
+        .map(|expiry| OwnCertificate {
+            file: expiry.file.display().to_string(),
+            is_leaf: expiry.kind == "own",
+            certificate: Certificate {
+                common_name: expiry.common_name,
+                validity: x509::Validity {
+                    not_before: expiry.not_before,
+                    not_after: expiry.not_after,
+                },
+            },
+        })
+        .collect()
 }
 
 /// The common name in the certificate that the listener at an `https` URL presents. It is not

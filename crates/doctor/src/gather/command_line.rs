@@ -15,8 +15,12 @@ struct Vars {
 /// served there.
 pub async fn command_line(client: &Client, url: &str) -> Option<Vec<String>> {
     let response = client.http(url, "/debug/vars", None).await.ok()?;
-    let Vars { cmdline } = serde_json::from_slice(&response.body).ok()?;
-    Some(cmdline)
+    parse(&response.body).ok()
+}
+
+/// The command line in a response of `/debug/vars`.
+pub(crate) fn parse(body: &[u8]) -> serde_json::Result<Vec<String>> {
+    serde_json::from_slice(body).map(|Vars { cmdline }| cmdline)
 }
 
 /// The ID of the member, if its command line is served and has `--force-new-cluster`.

@@ -1,14 +1,12 @@
-//! Reads a file of environment variables.
+//! Reads a file of variables as systemd's `EnvironmentFile=` does; see systemd.exec(5).
 //!
-//! A file with a line that begins with `export` is read as a shell reads it, and any other as
-//! systemd's `EnvironmentFile=`. The two agree on quotes around a value and on backslashes. Only a
-//! shell expands `$NAME` and `${NAME}`, and ends a value at a space.
+//! systemd accepts almost anything, and skips what it does not understand. The check must see what
+//! the member gets, so nothing is corrected here. Each likely mistake causes a warning instead.
 
-use std::collections::BTreeMap;
-
+use super::invocation::Variables;
 use crate::file::budget::Budget;
 
-pub(super) type Variables = BTreeMap<String, String>;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Adds the assignments in a file to `variables`, and returns warnings. Messages never include
 /// values, which may be passwords.
@@ -17,176 +15,166 @@ pub(super) fn read(
     variables: &mut Variables,
     budget: &mut Budget,
 ) -> Result<Vec<String>, String> {
-    // The result must apply to what the member really gets, so input that systemd or a shell would
-    // misread is not corrected.
-    let text = stdio::encoding::decode(bytes)?;
-    if text.as_bytes() != bytes {
-        return Err(
-            "systemd and shells read neither a byte order mark nor UTF-16; save the file as plain UTF-8"
-                .to_owned(),
-        );
+    if bytes.contains(&0) {
+        let text = "systemd reads no file with NUL bytes, as UTF-16 has; save the file as UTF-8";
+        return Err(text.to_owned());
     }
-    let is_shell = text.lines().any(|line| line.split_whitespace().next() == Some("export"));
-    if is_shell && text.contains("\r\n") {
-        return Err(
-            "a shell keeps the CR of each CRLF as part of the value; save the file with LF"
-                .to_owned(),
-        );
-    }
-    let text = text.replace("\r\n", "\n");
-    let mut parser = Parser { rest: &text, line: 1, is_shell, budget };
+    let mut parser = Parser { rest: bytes, line: 1 };
     let mut warnings = Vec::new();
     loop {
-        parser.take_while(char::is_whitespace);
-        let line = parser.line;
+        parser.take_while(|byte| is_blank(byte) || ends_line(byte));
         if parser.rest.is_empty() {
             return Ok(warnings);
         }
-        if parser.rest.starts_with(['#', ';']) {
-            parser.take_while(|c| c != '\n');
-            continue;
+        let line = parser.line;
+        let in_line = |text: &str| format!("line {line}: {text}");
+        let warning = parser.statement(variables, budget).map_err(|reason| in_line(&reason))?;
+        if let Some(warning) = warning {
+            budget.spend(warning.len())?;
+            warnings.push(in_line(&warning));
         }
-        let (name, value) =
-            parser.assignment(variables).map_err(|reason| format!("line {line}: {reason}"))?;
-        let Some(value) = value else { continue };
-        if !is_shell && name.starts_with("ETCD_") && (value.contains("${") || value.contains(" #"))
-        {
-            warnings.push(format!(
-                "line {line}: {name} has a variable or a comment, which systemd keeps as part of the value"
-            ));
-        }
-        variables.insert(name.to_owned(), value);
     }
 }
 
-fn is_name_char(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_'
+fn is_blank(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t')
 }
 
-fn is_blank(c: char) -> bool {
-    matches!(c, ' ' | '\t')
+/// A CR ends a line by itself, so a backslash before CRLF does not continue the line.
+fn ends_line(byte: u8) -> bool {
+    matches!(byte, b'\n' | b'\r')
+}
+
+fn is_name(name: &str) -> bool {
+    name.starts_with(|c: char| !c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+}
+
+/// systemd does not count Unicode's noncharacters as UTF-8.
+fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
+    let is_noncharacter =
+        |c: char| matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe;
+    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains(is_noncharacter));
+    text.ok_or("systemd reads no file with an assignment that is not UTF-8; save the file as UTF-8")
+}
+
+/// The warning for a line that is neither an assignment nor a comment.
+fn ignored(start: &[u8]) -> Option<String> {
+    let reason = match start.strip_prefix(BYTE_ORDER_MARK) {
+        Some([] | [b'#' | b';', ..]) => return None,
+        Some(_) => "it begins with a byte order mark; save the file as plain UTF-8",
+        None if start.starts_with(b"export ") => "it begins with export",
+        None => "it is not NAME=value",
+    };
+    Some(format!("systemd ignores this line, because {reason}"))
 }
 
 struct Parser<'a> {
-    rest: &'a str,
+    rest: &'a [u8],
     line: usize,
-    is_shell: bool,
-    budget: &'a mut Budget,
+}
+
+#[derive(Default)]
+struct Value {
+    bytes: Vec<u8>,
+    /// Whether a quotation has taken the rest of the file.
+    is_unclosed: bool,
 }
 
 impl<'a> Parser<'a> {
-    fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {
-        let end = self.rest.find(|c| !predicate(c)).unwrap_or(self.rest.len());
-        let (prefix, rest) = self.rest.split_at(end);
-        self.line += prefix.matches('\n').count();
+    fn next_if(&mut self, predicate: impl Fn(u8) -> bool) -> Option<u8> {
+        let (&byte, rest) = self.rest.split_first().filter(|(byte, _)| predicate(**byte))?;
+        self.line += usize::from(byte == b'\n');
         self.rest = rest;
-        prefix
+        Some(byte)
     }
 
-    fn next_if(&mut self, predicate: impl Fn(char) -> bool) -> Option<char> {
-        let c = self.rest.chars().next().filter(|c| predicate(*c))?;
-        self.line += usize::from(c == '\n');
-        self.rest = &self.rest[c.len_utf8()..];
-        Some(c)
+    fn take_while(&mut self, predicate: impl Fn(u8) -> bool) -> &'a [u8] {
+        let start = self.rest;
+        while self.next_if(&predicate).is_some() {}
+        &start[..start.len() - self.rest.len()]
     }
 
-    /// Reads `NAME=value` or `export NAME=value`. `export NAME` has no value.
-    fn assignment(&mut self, variables: &Variables) -> Result<(&'a str, Option<String>), String> {
-        let mut name = self.take_while(is_name_char);
-        self.take_while(is_blank);
-        let is_exported = name == "export";
-        if is_exported {
-            name = self.take_while(is_name_char);
-        }
-        match self.next_if(|c| c == '=') {
-            Some(_) if !name.is_empty() => {
-                let value = self.value(variables)?;
-                self.budget.spend_on(name)?;
-                self.budget.spend_on(&value)?;
-                Ok((name, Some(value)))
-            }
-            None if is_exported && !name.is_empty() => Ok((name, None)),
-            _ => Err("expected NAME=value".to_owned()),
-        }
-    }
-
-    fn value(&mut self, variables: &Variables) -> Result<String, String> {
-        let is_shell = self.is_shell;
-        let mut value = String::new();
-        // systemd drops spaces at both ends, and recognises quotes only before the first plain
-        // character.
-        let mut trimmed_len = 0;
-        let mut has_unquoted = false;
-        let is_terminator = |c| c == '\n' || is_shell && (is_blank(c) || c == ';');
-        while let Some(c) = self.next_if(|c| !is_terminator(c)) {
-            match c {
-                '\'' | '"' if is_shell || !has_unquoted => {
-                    self.read_quoted(c, variables, &mut value)?
-                }
-                '\\' => value.extend(self.next_if(|_| true).filter(|c| *c != '\n')),
-                '$' | '`' if is_shell => self.expand_variable(c, variables, &mut value)?,
-                c if is_blank(c) => {
-                    if has_unquoted {
-                        value.push(c);
-                    }
-                    continue;
-                }
-                c => {
-                    has_unquoted = true;
-                    value.push(c);
-                }
-            }
-            trimmed_len = value.len();
-        }
-        value.truncate(trimmed_len);
-        if is_shell {
-            self.next_if(|c| c == ';');
-        }
-        Ok(value)
-    }
-
-    /// Reads up to the closing quotation mark.
-    fn read_quoted(
+    /// Reads a comment or an assignment, and returns a warning about it.
+    fn statement(
         &mut self,
-        quote: char,
-        variables: &Variables,
-        value: &mut String,
-    ) -> Result<(), String> {
-        loop {
-            match self.next_if(|_| true).ok_or("a quotation mark is not closed")? {
-                c if c == quote => return Ok(()),
-                c if quote == '\'' => value.push(c),
-                '\\' => match self.next_if(|c| "\"\\`$\n".contains(c)) {
-                    Some('\n') => {}
-                    escaped => value.push(escaped.unwrap_or('\\')),
-                },
-                c @ ('$' | '`') if self.is_shell => self.expand_variable(c, variables, value)?,
-                c => value.push(c),
-            }
+        variables: &mut Variables,
+        budget: &mut Budget,
+    ) -> Result<Option<String>, String> {
+        let start = self.rest;
+        if matches!(self.next_if(|_| true), Some(b'#' | b';')) {
+            return Ok(self.comment());
         }
-    }
-
-    /// Expands the variable after `sigil` to the value assigned on an earlier line.
-    fn expand_variable(
-        &mut self,
-        sigil: char,
-        variables: &Variables,
-        value: &mut String,
-    ) -> Result<(), String> {
-        let has_braces = self.next_if(|c| c == '{').is_some();
-        let name = self.take_while(is_name_char);
-        let is_simple = sigil == '$'
-            && !name.is_empty()
-            && (!has_braces || self.next_if(|c| c == '}').is_some());
-        let expansion = if is_simple { variables.get(name) } else { None };
-        let Some(expansion) = expansion else {
-            return Err(
-                "only a shell knows this value; source the file in one, and check without --env-file"
-                    .to_owned(),
-            );
+        let mut name = &start[..1 + self.take_while(|byte| byte != b'=' && !ends_line(byte)).len()];
+        if self.next_if(|byte| byte == b'=').is_none() {
+            return Ok(ignored(name));
+        }
+        while let [rest @ .., b' ' | b'\t'] = name {
+            name = rest;
+        }
+        let Value { bytes, is_unclosed } = self.value();
+        let name = decode(name)?;
+        let value = decode(&bytes)?;
+        if !is_name(name) {
+            return Ok(ignored(name.as_bytes()));
+        }
+        budget.spend_on(name)?;
+        budget.spend_on(value)?;
+        variables.insert(name.to_owned(), value.to_owned());
+        let mistake = if is_unclosed {
+            "a quotation mark that is not closed, so systemd takes the rest of the file as its value"
+        } else if name.starts_with("ETCD_") && (value.contains("${") || value.contains(" #")) {
+            "a variable or a comment, which systemd keeps as part of the value"
+        } else {
+            return Ok(None);
         };
-        self.budget.spend(expansion.len())?;
-        value.push_str(expansion);
-        Ok(())
+        Ok(Some(format!("{name} has {mistake}")))
+    }
+
+    /// Skips a comment, and warns if it hides the next line from older releases of systemd.
+    fn comment(&mut self) -> Option<String> {
+        let text = self.take_while(|byte| !ends_line(byte));
+        let backslashes = text.iter().rev().take_while(|byte| **byte == b'\\').count();
+        let next = self.rest.strip_prefix(b"\n")?.iter().find(|byte| !is_blank(**byte))?;
+        let warning = "the comment ends with a backslash, so systemd before 254 ignores the next line; remove the backslash";
+        (backslashes % 2 == 1 && !b"#;\r\n".contains(next)).then(|| warning.to_owned())
+    }
+
+    /// Reads any number of quotations, and then plain text, in which quotation marks are ordinary.
+    /// Blanks around these parts are dropped.
+    fn value(&mut self) -> Value {
+        let mut value = Value::default();
+        self.take_while(is_blank);
+        while let Some(quote) = self.next_if(|byte| matches!(byte, b'\'' | b'"')) {
+            value.is_unclosed = self.quotation(quote, &mut value.bytes).is_none();
+            self.take_while(is_blank);
+        }
+        let mut kept = value.bytes.len();
+        while let Some(byte) = self.next_if(|byte| !ends_line(byte)) {
+            match byte {
+                b'\\' => value.bytes.extend(self.next_if(|_| true).filter(|c| !ends_line(*c))),
+                byte => value.bytes.push(byte),
+            }
+            if !is_blank(byte) {
+                kept = value.bytes.len();
+            }
+        }
+        value.bytes.truncate(kept);
+        value
+    }
+
+    /// Reads up to the closing quotation mark; `None` if the file ends first.
+    fn quotation(&mut self, quote: u8, value: &mut Vec<u8>) -> Option<()> {
+        loop {
+            match self.next_if(|_| true)? {
+                byte if byte == quote => return Some(()),
+                b'\\' if quote == b'"' => match self.next_if(|_| true)? {
+                    b'\n' => {}
+                    byte @ (b'"' | b'\\' | b'`' | b'$') => value.push(byte),
+                    byte => value.extend([b'\\', byte]),
+                },
+                byte => value.push(byte),
+            }
+        }
     }
 }

@@ -1,9 +1,12 @@
 //! The flags and variables that a member runs with.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::env_file::{self, Variables};
+use super::{env_file, shell_script};
 use crate::file::budget::Budget;
+
+pub(super) type Variables = BTreeMap<String, String>;
 
 /// How a member is started.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -12,9 +15,29 @@ pub(super) struct Invocation {
     pub(super) variables: Variables,
     /// The working directory, if the source names one.
     pub(super) directory: Option<PathBuf>,
+    /// The member's user, if the source names one.
+    pub(super) user: Option<User>,
+    /// The directories that systemd or Kubernetes creates or mounts for the member.
+    pub(super) provided_dirs: Vec<PathBuf>,
     pub(super) warnings: Vec<String>,
     /// All files of a source share it.
     pub(super) budget: Budget,
+}
+
+/// The user and the groups of a unit.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct User {
+    pub(super) name: String,
+    pub(super) group: Option<String>,
+    pub(super) more_groups: Vec<String>,
+}
+
+impl User {
+    /// Gives up root's rights for those of this user. Returns whether the process has them now.
+    pub(super) fn assume(&self) -> bool {
+        platform::fs::act_as_user(&self.name, self.group.as_deref(), &self.more_groups)
+            .unwrap_or(false)
+    }
 }
 
 /// What reads an environment file for the member.
@@ -28,18 +51,13 @@ pub(super) enum EnvFileReader {
 impl Invocation {
     pub(super) fn add_env_file(&mut self, path: &str, reader: EnvFileReader) -> Result<(), String> {
         let in_file = |reason: String| format!("{path}: {reason}");
-        let mut bytes = read_bytes(path)?;
+        let bytes = read_bytes(path)?;
         self.budget.spend(bytes.len()).map_err(|exceeded| in_file(exceeded.into()))?;
-        let is_exported = |line: &[u8]| line.trim_ascii_start().starts_with(b"export ");
-        let lines = || bytes.split(|byte| *byte == b'\n');
-        if reader == EnvFileReader::Systemd && lines().any(is_exported) {
-            self.warn(in_file("systemd ignores the lines that begin with export".to_owned()))?;
-            let remaining_lines: Vec<_> =
-                lines().map(|line| if is_exported(line) { &[] } else { line }).collect();
-            bytes = remaining_lines.join(&b'\n');
-        }
-        let warnings =
-            env_file::read(&bytes, &mut self.variables, &mut self.budget).map_err(in_file)?;
+        let read = match reader {
+            EnvFileReader::Unknown if shell_script::is_script(&bytes) => shell_script::read,
+            EnvFileReader::Unknown | EnvFileReader::Systemd => env_file::read,
+        };
+        let warnings = read(&bytes, &mut self.variables, &mut self.budget).map_err(in_file)?;
         warnings.into_iter().try_for_each(|warning| self.warn(in_file(warning)))
     }
 

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::env_file::Variables;
-use super::invocation::{Invocation, flags_of, is_server};
+use super::invocation::{Invocation, Variables, flags_of, is_server};
 use crate::file::budget::Budget;
 use crate::file::yaml::{self, Node, Value};
 
@@ -58,7 +57,13 @@ pub(super) fn parse(manifest: &str) -> Result<Invocation, String> {
     if command.first().is_none_or(|first| first.starts_with('-')) {
         command.insert(0, "etcd".to_owned());
     }
+    let mounts = items(container, "volumeMounts");
+    let mounts = mounts.iter().filter(|mount| text(mount, "readOnly") != Some("true"));
     Ok(Invocation {
+        provided_dirs: mounts
+            .filter_map(|mount| text(mount, "mountPath"))
+            .map(Into::into)
+            .collect(),
         flags: flags_of(command)?,
         variables: expander.variables,
         ..Invocation::default()

@@ -2,25 +2,42 @@ use std::collections::BTreeMap;
 
 use super::*;
 
-fn variables(text: &str) -> Result<String, String> {
+type Reader = fn(&[u8], &mut Variables, &mut Budget) -> Result<Vec<String>, String>;
+
+/// The variables, followed by the warnings.
+fn read_with(read: Reader, bytes: &[u8]) -> Result<String, String> {
     let mut variables = BTreeMap::new();
-    let warnings = env_file::read(text.as_bytes(), &mut variables, &mut Budget::default())?;
+    let warnings = read(bytes, &mut variables, &mut Budget::default())?;
     let pairs = variables.iter().map(|(name, value)| format!("{name}=<{value}>"));
     Ok(pairs.chain(warnings).collect::<Vec<_>>().join(" "))
 }
 
 #[test]
-fn a_file_without_export_is_read_as_by_systemd() {
-    for (text, expected) in [
-        ("# a\n; b\n\n  A = one two \r\nB=\nA2='x \\ \"'\n", r#"A=<one two> A2=<x \ "> B=<>"#),
-        ("A=a,\\\nb\nB=\"c\n\\\"d\\e\\\nf\" \n", "A=<a,b> B=<c\n\"d\\ef>"),
-        ("A=1\nA={\"size\": $B}", "A=<{\"size\": $B}>"),
-        (
-            "\nETCD_NAME=${HOST}",
-            "ETCD_NAME=<${HOST}> line 2: ETCD_NAME has a variable or a comment, which systemd keeps as part of the value",
-        ),
-    ] {
-        assert_eq!(variables(text).as_deref(), Ok(expected));
+fn an_environment_file_is_read_as_by_systemd() {
+    const IGNORED: &str = "systemd ignores this line, because";
+    #[rustfmt::skip]
+    let cases: [(&[u8], &str, &str); 15] = [
+        (b"# a\n; b\n\n  A = one two \r\nB=\nA2='x \\ \"'\n", r#"A=<one two> A2=<x \ "> B=<>"#, ""),
+        (b"A=a,\\\nb\nB=\"c\n\\\"d\\e\\\nf\" \n", "A=<a,b> B=<c\n\"d\\ef>", ""),
+        (b"A=1\nA={\"size\": $B}", "A=<{\"size\": $B}>", ""),
+        (b"A='a' \"b\" c 'd'\rB=\\'x\\ ", "A=<abc 'd'> B=<'x >", ""),
+        (b"# M\xfcller\nA=1", "A=<1>", ""),
+        (b"\xef\xbb\xbf# a=b\nA=1", "A=<1>", ""),
+        (b"#A=1 \\\n#  2\nB=1", "B=<1>", ""),
+        (b"\xef\xbb\xbfA=1\nB=2", "B=<2>", "line 1: IGNORED it begins with a byte order mark"),
+        (b"A=1\n[Service]\nB=2", "A=<1> B=<2>", "line 2: IGNORED it is not NAME=value"),
+        (b"A-B='x\nC=1'\n1A=2", "", "line 1: IGNORED it is not NAME=value line 3: IGNORED"),
+        (b"export A=1\nB=2", "B=<2>", "line 1: IGNORED it begins with export"),
+        (b"A=a,\\\r\nb\r\n", "A=<a,>", "line 2: IGNORED it is not"),
+        (b"A=\"x\nB=2\n", "A=<x\nB=2\n>", "line 1: A has a quotation mark that is not closed"),
+        (b"# a \\\nA=1", "A=<1>", "line 1: the comment ends with a backslash"),
+        (b"\nETCD_NAME=${HOST}", "ETCD_NAME=<${HOST}>", "line 2: ETCD_NAME has a variable or a comment"),
+    ];
+    for (bytes, variables, warning) in cases {
+        let actual = read_with(env_file::read, bytes).expect("a file that systemd reads");
+        let rest = actual.strip_prefix(variables).expect(&actual).trim_start();
+        assert!(rest.starts_with(&warning.replace("IGNORED", IGNORED)), "{actual}");
+        assert_eq!(rest.is_empty(), warning.is_empty(), "{actual}");
     }
 }
 
@@ -28,12 +45,15 @@ fn a_file_without_export_is_read_as_by_systemd() {
 fn a_file_with_export_is_read_as_by_a_shell() {
     let text =
         "#!/bin/sh\nIP=10.0.0.1 # mine\nexport A=http://$IP:1,\"${IP} b\"'$IP'; B=x#y\nexport B\n";
-    let expected = "A=<http://10.0.0.1:1,10.0.0.1 b$IP> B=<x#y> IP=<10.0.0.1>";
-    assert_eq!(variables(text).as_deref(), Ok(expected));
+    assert!(shell_script::is_script(text.as_bytes()) && !shell_script::is_script(b"exported=1"));
+    let actual = read_with(shell_script::read, text.as_bytes()).expect("a script");
+    let expected =
+        "A=<http://10.0.0.1:1,10.0.0.1 b$IP> B=<x#y> IP=<10.0.0.1> it is read as a shell";
+    assert!(actual.starts_with(expected), "{actual}");
 }
 
 #[test]
-fn what_cannot_be_read_is_named_by_its_line() {
+fn what_a_script_cannot_say_is_named_by_its_line() {
     let doubling = format!("export A=xx\n{}", "A=$A$A\n".repeat(40));
     for (text, expected) in [
         ("A=1\n[Service]", "line 2: expected NAME=value"),
@@ -45,19 +65,51 @@ fn what_cannot_be_read_is_named_by_its_line() {
         ("export A=$HOME", "line 1: only a shell knows"),
         (&doubling, "line 20: the configuration expands to more than 4194304 bytes"),
     ] {
-        let error = variables(text).expect_err(text);
+        let error = read_with(shell_script::read, text.as_bytes()).expect_err(text);
         assert!(error.starts_with(expected), "{error}");
     }
 }
 
 #[test]
-fn a_file_that_the_member_would_get_otherwise_is_rejected() {
-    for (text, cause) in
-        [("\u{feff}A=1\n", "byte order mark"), ("A\0=\0", "UTF-16"), ("export A=1\r\n", "CRLF")]
-    {
-        let error = variables(text).expect_err(text);
+fn a_file_that_its_reader_could_not_use_is_rejected() {
+    let cases: [(Reader, &[u8], &str); 5] = [
+        (env_file::read, b"A\0=\0", "UTF-16"),
+        (env_file::read, b"A=1\nB=M\xfcller", "line 2: systemd reads no file"),
+        (env_file::read, "A=\u{ffff}".as_bytes(), "not UTF-8"),
+        (shell_script::read, "\u{feff}export A=1\n".as_bytes(), "byte order mark"),
+        (shell_script::read, b"export A=1\r\n", "CRLF"),
+    ];
+    for (read, bytes, cause) in cases {
+        let error = read_with(read, bytes).expect_err(cause);
         assert!(error.contains(cause), "{error}");
     }
+}
+
+#[test]
+fn a_path_that_cannot_be_written_stops_the_start_and_nothing_is_created() {
+    let scratch = testkit::Scratch::new("unwritable");
+    std::fs::write(scratch.join("file"), "").expect("a file");
+    std::os::unix::fs::symlink("unmounted/a", scratch.join("link")).expect("a link");
+    let root = scratch.path().display();
+    for (flags, cause) in [
+        ("--access-log=DIR/new/a --wal-dir=DIR/new/wal --log-outputs=DIR/log,/dev/null", None),
+        ("--log-outputs=DIR/new/log --enable-log-rotation", None),
+        ("--log-outputs=DIR/new/log", Some("cannot open the log")),
+        ("--access-log=DIR/file/etcd/a", Some("cannot open the access log")),
+        ("--access-log=DIR", Some("cannot open the access log")),
+        ("--access-log=DIR/link", Some("cannot open the access log")),
+        ("--data-dir=DIR/file", Some("cannot access data directory")),
+        ("--data-dir=DIR/link/data", Some("cannot access data directory")),
+        ("--wal-dir=DIR/file/wal", Some("cannot access data directory")),
+    ] {
+        let line = format!("--data-dir=DIR/data {flags}").replace("DIR", &root.to_string());
+        let flags: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        let problems = check(&flags, &Vec::new(), "");
+        let errors = problems.iter().filter(|problem| problem.stops_start);
+        let causes = errors.map(|problem| problem.message.split([':', '/']).next().map(str::trim));
+        assert_eq!(Vec::from_iter(causes.flatten()), Vec::from_iter(cause), "{line}: {problems:?}");
+    }
+    assert_eq!(std::fs::read_dir(scratch.path()).expect("a directory").count(), 2);
 }
 
 #[test]
@@ -115,6 +167,7 @@ fn a_unit_is_read_as_by_systemd() {
         ("Environment=A=%m", "only systemd knows %m"),
         ("Environment='A=1", "a quotation mark is not closed"),
         ("EnvironmentFile=/no/such/file", "/no/such/file: no such file"),
+        ("EnvironmentFile=-/no/*.env", "only systemd expands -/no/*.env"),
     ] {
         let files = [unit.to_owned(), format!("[Service]\n{drop_in}")];
         let actual =

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 
 use platform::fs::{self, Stat as _};
 
-use super::env_file::Variables;
-use super::invocation::{EnvFileReader, Invocation, flags_of, read_text};
+use super::invocation::{EnvFileReader, Invocation, User, Variables, flags_of, read_text};
 use crate::file::budget::Budget;
 
 /// systemd's search path for units and drop-ins, in order of precedence.
@@ -17,6 +16,14 @@ const UNIT_DIRS: [&str; 5] = [
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
     "/lib/systemd/system",
+];
+
+/// The keys for which systemd creates directories that belong to the unit's user, and where.
+const PROVIDED_DIRS: [(&str, &str); 4] = [
+    ("StateDirectory", "/var/lib"),
+    ("LogsDirectory", "/var/log"),
+    ("CacheDirectory", "/var/cache"),
+    ("RuntimeDirectory", "/run"),
 ];
 
 /// Reads a unit, given its name or its path.
@@ -91,6 +98,11 @@ pub(super) fn parse(
     }
     for file in values_of("EnvironmentFile", &mut invocation.budget)? {
         match file.strip_prefix('-') {
+            _ if file.contains(['*', '?', '[']) => {
+                return Err(format!(
+                    "only systemd expands {file}; name each file with --env-file, or the member's process with --pid"
+                ));
+            }
             Some(optional) if fs::exists(optional).is_ok_and(|exists| !exists) => {}
             optional => {
                 invocation.add_env_file(optional.unwrap_or(&file), EnvFileReader::Systemd)?
@@ -100,12 +112,26 @@ pub(super) fn parse(
     let [command] = &values_of("ExecStart", &mut invocation.budget)?[..] else {
         return Err("expected one ExecStart= in the section [Service]; a drop-in must clear the old one with an empty ExecStart=".to_owned());
     };
+    // These prefixes keep root's rights.
+    let is_privileged = command.trim_start_matches('-').starts_with(['+', '!']);
     let command = split_args(command.trim_start_matches(['-', '+', '!']), &mut invocation.budget)?;
     let command = expand_variables(&command, &invocation.variables, &mut invocation.budget)?;
     invocation.flags = flags_of(command)?;
     let directory = values_of("WorkingDirectory", &mut invocation.budget)?.pop();
     invocation.directory =
         Some(directory.as_deref().map_or("/", |dir| dir.trim_start_matches('-')).into());
+    let mut words_of = |key| {
+        split_args(&values_of(key, &mut invocation.budget)?.join(" "), &mut invocation.budget)
+    };
+    for (key, base) in PROVIDED_DIRS {
+        let names = words_of(key)?;
+        let dirs = names.iter().flat_map(|name| name.split(':').next());
+        invocation.provided_dirs.extend(dirs.map(|name| Path::new(base).join(name)));
+    }
+    if let Some(name) = words_of("User")?.pop().filter(|_| !is_privileged) {
+        let group = words_of("Group")?.pop();
+        invocation.user = Some(User { name, group, more_groups: words_of("SupplementaryGroups")? });
+    }
     Ok(invocation)
 }
 

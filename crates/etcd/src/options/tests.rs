@@ -57,14 +57,12 @@ fn bounds_of_tls_versions_are_etcds() {
 
 #[test]
 fn what_has_no_effect_here_is_accepted_with_a_warning() {
-    for line in ["--enable-pprof", "--backend-bbolt-freelist-type=array"] {
-        let options = run(line, &[]).expect("options");
-        assert_eq!(options.validation_error, None, "{line}");
-        let [Diagnostic::Warning(text)] = &options.diagnostics[..] else {
-            panic!("{:?}", options.diagnostics)
-        };
-        assert!(text.contains(" has no effect: this server "), "{text}");
-    }
+    let options = run("--backend-bbolt-freelist-type=array", &[]).expect("options");
+    assert_eq!(options.validation_error, None);
+    let [Diagnostic::Warning(text)] = &options.diagnostics[..] else {
+        panic!("{:?}", options.diagnostics)
+    };
+    assert!(text.contains(" has no effect: this server "), "{text}");
 }
 
 #[test]

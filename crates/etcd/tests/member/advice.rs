@@ -74,7 +74,7 @@ fn an_initial_member_with_another_token_gets_advice_once() {
 
     drop(cluster.take(2).kill());
     fs::remove_dir_all(cluster.data(2)).expect("a disk that is lost");
-    assert_advice(&cluster.launch(2, 3, "new").end(), "discovery failed", "replace the member");
+    assert_advice(&cluster.launch(2, 3, "new").end(), "failed to start", "replace the member");
     assert_advice(&until_mismatch(|| wrong(&cluster)), MISMATCH, "has served in the other cluster");
 }
 
@@ -85,7 +85,7 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
     let joining = cluster.launch(1, 2, "existing");
     let end = joining.end();
     assert_eq!(lines(&end, "this member has not been added to the running cluster").len(), 1);
-    assert_advice(&end, "discovery failed", "etcdctl member add");
+    assert_advice(&end, "failed to start", "etcdctl member add");
     assert_advice(&until_mismatch(|| cluster.launch(1, 2, "new")), MISMATCH, "etcdctl member add");
     remove_data();
 
@@ -118,7 +118,7 @@ fn a_rejected_start_says_what_to_change() {
         (&[&unreachable_cluster, "--initial-cluster-state=existing"], "needs a running member"),
     ] {
         let end = Launch::new(&scratch.join("other")).flags(flags).end();
-        assert_advice(&end, "discovery failed", expected);
+        assert_advice(&end, "failed to start", expected);
     }
 }
 
@@ -139,7 +139,7 @@ fn files_that_the_member_may_not_use_lead_to_their_owner() {
         fs::set_permissions(&path, Permissions::from_mode(0o000)).expect("no permissions");
         let end = launch.end();
         fs::set_permissions(&path, before).expect("the old permissions");
-        assert_advice(&end, "discovery failed", &format!("chown -R {} ", user.as_raw()));
+        assert_advice(&end, "failed to start", &format!("chown -R {} ", user.as_raw()));
     }
 }
 
@@ -201,7 +201,7 @@ fn the_database_of_another_cluster_is_rejected_before_any_file_changes() {
         &["--self-heal", "--force-new-cluster"],
     ] {
         let end = Launch::new(&scratch.data()).flags(flags).end();
-        assert_advice(&end, "discovery failed", "etcdutl snapshot restore");
+        assert_advice(&end, "failed to start", "etcdutl snapshot restore");
         assert!(files() == before, "{flags:?}");
     }
 }

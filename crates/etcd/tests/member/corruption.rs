@@ -270,7 +270,7 @@ fn a_member_with_other_data_does_not_start() {
         "starting initial corruption check",
         "found different hash values from remote peer",
         "checkInitialHashKV failed",
-        "discovery failed",
+        "failed to start",
     ] {
         assert!(end.log().contains(message), "no {message:?} in {}", end.log());
     }

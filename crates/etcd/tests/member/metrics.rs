@@ -192,3 +192,42 @@ const ETCD_NAMES: &[&str] = &[
     "etcd_snap_db_save_total_duration_seconds",
     "etcd_snap_fsync_duration_seconds",
 ];
+
+#[test]
+fn each_memory_budget_has_its_use_and_its_limit() {
+    let scratch = Scratch::new("metrics-budgets");
+    let server = Launch::new(&scratch.data()).env("QUORATE_MEMORY_LIMIT", "1GiB").start();
+    server.client().put(b"k", &[0; 100_000]).expect("put");
+    let name = |kind: &str, budget: &str, unit: &str| {
+        format!("etcd_server_memory_budget_{kind}{{budget=\"{budget}\",unit=\"{unit}\"}}")
+    };
+    let metrics = eventually("the Raft log holds the value", || {
+        let metrics = server.metrics();
+        let used = |budget| metrics.get(&name("used", budget, "bytes")).copied().unwrap_or(0.0);
+        (used("backlog").min(used("log_cache")) > 100_000.0).then_some(metrics)
+    });
+    const MIB: u32 = 1 << 20;
+    for (budget, unit, limit) in [
+        ("incomplete_requests", "bytes", 128 * MIB),
+        ("unread_responses", "bytes", 128 * MIB),
+        ("large_ranges", "bytes", 256 * MIB),
+        ("range_pages", "bytes", 64 * MIB),
+        ("range_streams", "bytes", 32 * MIB),
+        ("slow_watchers", "bytes", 64 * MIB),
+        ("rpcs", "requests", 262_144),
+        ("keep_alives", "requests", 262_144),
+        ("queued_writes", "bytes", 64 * MIB),
+        ("pending_reads", "bytes", 64 * MIB),
+        ("credentials", "bytes", 64 * MIB),
+        ("backlog", "bytes", 64 * MIB),
+        ("throttled_writes", "bytes", 192 * MIB),
+        ("log_cache", "bytes", 4 * MIB),
+        ("inflight_entries", "bytes", 32 * MIB),
+    ] {
+        assert_eq!(metrics[&name("limit", budget, unit)], f64::from(limit), "{budget}");
+        assert!(metrics[&name("used", budget, unit)] < f64::from(MIB), "{budget}");
+    }
+    // The binary alone has more mapped pages than this.
+    let mapped = metrics["process_resident_memory_bytes"] - metrics["go_memstats_heap_inuse_bytes"];
+    assert!(mapped > f64::from(MIB) && metrics["go_memstats_heap_inuse_bytes"] > 0.0, "{mapped}");
+}

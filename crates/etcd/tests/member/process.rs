@@ -110,7 +110,7 @@ fn a_cluster_that_does_not_fit_its_member_is_rejected() {
             end.lines.iter().map(|line| serde_json::from_str(line).expect("JSON")).collect();
         let [.., error, fatal] = &messages[..] else { panic!("{}", end.log()) };
         assert_eq!((&error["level"], &error["msg"]), (&"error".into(), &"bootstrap failed".into()));
-        assert_eq!((&fatal["level"], &fatal["msg"]), (&"fatal".into(), &"discovery failed".into()));
+        assert_eq!((&fatal["level"], &fatal["msg"]), (&"fatal".into(), &"failed to start".into()));
     }
 }
 

@@ -215,6 +215,7 @@ fn a_member_reports_weak_suites_and_the_expiry_of_its_certificates() {
     };
     let has = |line: String| http(&server.address, "GET /metrics").1.contains(&line);
     assert!(has(series("CA", "authority", "ca.crt")));
+    assert!(has(series("CA", "authority", "ca.crt").replace("expiration_timestamp", "lifetime")));
     assert!(has(series("server", "own", "server.crt") + "1.5778368e+09"));
     authority.sign_until("server", 2100);
     assert!(has(series("server", "own", "server.crt") + "4.1024448e+09"));

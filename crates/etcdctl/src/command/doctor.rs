@@ -1,12 +1,13 @@
 //! The command `doctor`, which shows the findings of the crate `doctor`. Upstream etcdctl does not
 //! have this command.
 
+mod bundle;
 mod config;
 mod view;
 
 use std::time::Duration;
 
-use ::doctor::{Check, Options, Report, Severity};
+use ::doctor::{Check, Options, Report, Verdict};
 use client::Client;
 use cobra::{Command, Flag, Kind};
 
@@ -26,7 +27,7 @@ const UNKNOWN: u8 = 3;
 const OBSERVATION_MIN: Duration = Duration::from_secs(1);
 
 pub(crate) const COMMAND: Command<Action> = Command {
-    subcommands: &[config::COMMAND],
+    subcommands: &[bundle::COMMAND, config::COMMAND],
     ..Command::<Action>::new("doctor", "Diagnoses cluster problems and suggests fixes", run)
         .long(LONG)
         .flags(FLAGS)
@@ -38,8 +39,8 @@ const LONG: &str =
     "Runs read-only health checks on all cluster members, and suggests a fix for each problem.
 
 The checks are reachability, quorum, members, versions, alarms, hashes, quota, forecast,
-fragmentation, compaction, disk, network, elections, lag, descriptors, certificates and
-peer-certificates.
+fragmentation, compaction, disk, network, elections, lag, descriptors, backup, protection,
+settings, restart, certificates and peer-certificates.
 
 The exit code is the first that applies: 2 for a critical finding, 1 for a warning, 3 if a
 check could not run, and otherwise 0.
@@ -149,10 +150,10 @@ fn print_report(session: &Session, report: &Report, summary: &str) -> Result<(),
 }
 
 fn exit_code(report: &Report) -> u8 {
-    match report.findings.iter().map(|finding| finding.severity).max() {
-        Some(Severity::Critical) => CRITICAL,
-        Some(Severity::Warning) => WARNING,
-        _ if report.not_checked.iter().any(|check| !check.skipped) => UNKNOWN,
-        Some(Severity::Info) | None => OK,
+    match report.verdict() {
+        Verdict::Critical => CRITICAL,
+        Verdict::Warning => WARNING,
+        Verdict::Unknown => UNKNOWN,
+        Verdict::Ok => OK,
     }
 }

@@ -143,7 +143,7 @@ impl Top {
             if once {
                 let has_data = match sample {
                     Sample::Overview(view) => view.has_data(),
-                    Sample::HotSpots(report) => report.responding > 0,
+                    Sample::HotSpots(report) => report.responding(selection.screen) > 0,
                 };
                 return if has_data { Ok(()) } else { Err(Exit::silent(ERROR)) };
             }

@@ -3,16 +3,21 @@
 //! Upstream etcdctl does not have this command.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use ::ui::{Options, Server};
 use client::{Client, Code};
 use cobra::{Flag, Kind};
 
 use super::concurrency::Stop;
-use crate::exit::{ERROR, Exit};
+use crate::access::{Credentials, SecurityConfig};
+use crate::exit::{BAD_CONNECTION, ERROR, Exit, to_etcd_error};
 use crate::output;
 use crate::printable::escape;
 use crate::session::Session;
+
+/// The pause between two attempts to log in.
+const LOGIN_BACKOFF: Duration = Duration::from_secs(1);
 
 #[rustfmt::skip]
 pub(crate) const FLAGS: &[Flag] = &[
@@ -30,18 +35,32 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     if manage_users && !write {
         return Err(Exit::arguments("--manage-users needs --write"));
     }
-    let client = session.client()?;
+    session.configure(&[])?;
     if manage_users && session.access().has_opaque_token() {
         return Err(Exit::arguments(
             "--manage-users must know the page's own user, so that it cannot lock you out, and this token names none. Log in with --user",
         ));
     }
+    let connect_anonymously = || {
+        let access =
+            SecurityConfig { credentials: Credentials::Anonymous, ..session.access().clone() };
+        session.connect_as(session.endpoints(), &access)
+    };
+    let (client, anonymous) = match session.access().credentials {
+        Credentials::Anonymous => (connect_anonymously()?, None),
+        Credentials::Token(_) => {
+            (session.connect(session.endpoints())?, Some(connect_anonymously()?))
+        }
+        Credentials::Password { .. } => (connect_anonymously()?, Some(connect_anonymously()?)),
+    };
+    let is_logged_in = session.wait(log_in(session, &client, session.dial_timeout()))?;
     let report = |outcome: &str| output::stderr(&format!("{outcome}\n"));
     let options = Options {
         port,
         write,
         manage_users,
         user: session.user_name(),
+        anonymous,
         timeout: session.timeout(),
         report,
     };
@@ -60,23 +79,52 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
             (false, _) => "read-only",
         };
         output::line(&format!("Open {} ({mode}; Ctrl-C stops the page)", server.link()));
-        let timed = client.with_timeout(session.timeout());
+        let connecting = async {
+            if is_logged_in {
+                warn_if_unreachable(&client.with_timeout(session.timeout())).await;
+                return Ok(());
+            }
+            output::stderr(
+                "Warning: the login has got no answer; it needs a quorum. The page keeps trying, and shows what it can without one.\n",
+            );
+            while !log_in(session, &client, session.timeout()).await? {
+                tokio::time::sleep(LOGIN_BACKOFF).await;
+            }
+            Ok(())
+        };
+        let mut result = Ok(());
         let stopped = async {
             tokio::select! {
                 () = stop.wait() => {}
-                () = Box::pin(warn_if_unreachable(&timed)) => stop.wait().await,
+                Err(exit) = Box::pin(connecting) => result = Err(exit),
             }
         };
         Box::pin(server.run(stopped)).await;
-        Ok(())
+        result
     })
+}
+
+/// Logs in, if there is a password. Returns false if the cluster does not answer.
+async fn log_in(session: &Session, client: &Client, timeout: Duration) -> Result<bool, Exit> {
+    let Credentials::Password { name, password } = &session.access().credentials else {
+        return Ok(true);
+    };
+    match client.with_timeout(timeout).change_user(name, password).await {
+        Ok(_) => Ok(true),
+        Err(error) if is_unanswered(&error) => Ok(false),
+        Err(error) => Err(Exit::new(BAD_CONNECTION, to_etcd_error(error))),
+    }
+}
+
+fn is_unanswered(error: &client::Error) -> bool {
+    matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
 /// The web UI is served anyway: it connects as soon as a member is up.
 async fn warn_if_unreachable(client: &Client) {
     let response = client.member_list_serializable().await;
     let Err(error) = response else { return };
-    if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
+    if is_unanswered(&error) {
         let problem = format!("no member answers at {} ({error})", client.endpoints().join(","));
         let advice =
             "The page keeps trying. Check --endpoints, and --cacert, --cert and --key for TLS.";

@@ -29,7 +29,7 @@ const ORDERS: &[&str] = &["bytes", "keys", "writes"];
 const FLAGS: &[Flag] = &[
     Flag::new("limit", Kind::Int, "20", "number of prefixes and keys to list"),
     Flag::new("depth", Kind::Int, "16", "maximum number of path segments below the prefix to group by"),
-    Flag::new("sort", Kind::Text, "bytes", "sort order: bytes, keys, or writes (since each key was created)")
+    Flag::new("sort", Kind::Text, "bytes", "sort order: bytes, keys, or writes (in the history, also of deleted keys)")
         .choices(ORDERS),
 ];
 
@@ -39,12 +39,13 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         [prefix] => prefix.clone(),
         _ => return Err(Exit::arguments("usage command accepts one prefix at most")),
     };
+    let order = session.input.text("sort");
     let request = Request {
+        history: order == "writes",
         prefix: prefix.into(),
         depth: count(session, "depth", DEPTH_MAX)?,
         rows: count(session, "limit", ROWS_MAX)?,
     };
-    let order = session.input.text("sort");
     if !ORDERS.contains(&order.as_str()) {
         return Err(Exit::arguments("--sort must be bytes, keys or writes"));
     }
@@ -77,8 +78,8 @@ fn count(session: &Session, flag: &str, max: usize) -> Result<usize, Exit> {
 }
 
 fn as_json(usage: &Usage, rows: &[Row]) -> String {
-    let Usage { revision, restricted, total, file, quotas, .. } = usage;
-    json!({ "revision": revision, "restricted": restricted, "total": total, "file": file, "quotas": quotas, "rows": rows })
+    let Usage { revision, restricted, writes_since, total, file, quotas, .. } = usage;
+    json!({ "revision": revision, "restricted": restricted, "writes_since": writes_since, "total": total, "file": file, "quotas": quotas, "rows": rows })
         .to_string()
 }
 
@@ -96,6 +97,11 @@ fn as_text(session: &Session, usage: &Usage, rows: &[Row]) -> String {
         out += &columns(row.sums, &("  ".repeat(row.level) + &row.text()));
     }
     out += &columns(usage.total, &format!("total at revision {}", usage.revision));
+    if let Some(revision) = usage.writes_since {
+        out += &format!(
+            "WRITES are the puts and deletions in the history, from revision {revision} on.\n"
+        );
+    }
     if usage.restricted {
         out += "Only the keys that this user may read are counted.\n";
     }

@@ -60,7 +60,11 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     }
     writeln!(out, "Restored revision {revision}. Restore the other members with these flags:")?;
     let skip = if skip_hash_check { " --skip-hash-check" } else { "" };
-    Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base_timestamp}{skip}")?)
+    let bump = match input.uint("bump-revision") {
+        bump if input.changed("bump-revision") => format!(" --bump-revision {bump}"),
+        _ => String::new(),
+    };
+    Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base_timestamp}{skip}{bump}")?)
 }
 
 pub(crate) fn export(input: &Input, out: Out<'_>) -> Result {

@@ -7,6 +7,7 @@
 //! no other member can join them.
 
 mod destination;
+mod old_revision;
 mod set_aside;
 mod unapplied;
 
@@ -26,6 +27,7 @@ use crate::failure::{Failure, Result};
 use crate::snapshot_file::Backup;
 use crate::{log, progress};
 use destination::Destination;
+use old_revision::OldRevision;
 
 /// The timeout for looking up all peer URLs, as in etcd.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +46,7 @@ pub(crate) fn run(input: &Input) -> Result {
     log::info("restoring snapshot", &fields);
     let backup = Backup::open(path, input.bool("skip-hash-check"), restore.timeout)?;
     reject_newer_release(&Reader::of_file(backup.database.clone()))?;
-    let later_entries = unapplied::read(path, &backup.database)?;
+    let later_entries = unapplied::read(path, &backup)?;
     let timeout = restore.timeout;
     restore.write(|db_path| {
         backup.copy_to(db_path)?;
@@ -85,7 +87,7 @@ impl Restore {
         let result = write_database(&db_path)?;
         let mut database = Database::open(&db_path, timeout)?;
         if revision_bump > 0 {
-            bump_revision(&mut database, revision_bump)?;
+            bump_revision(&mut database, revision_bump, destination.old_revision())?;
         }
         warn_if_nospace(&database);
         let cluster_id = origin::restored_cluster_id(cluster.id(), &database.backend.reader())?;
@@ -145,7 +147,7 @@ fn warn_if_nospace(database: &Database) {
     }
 }
 
-fn bump_revision(database: &mut Database, amount: u64) -> Result {
+fn bump_revision(database: &mut Database, amount: u64, old: Option<OldRevision>) -> Result {
     let latest = mvcc::stored_revision(&database.backend.reader())?;
     let bumped =
         latest.checked_add_unsigned(amount).filter(|bumped| *bumped <= mvcc::BUMPED_REVISION_MAX);
@@ -155,6 +157,7 @@ fn bump_revision(database: &mut Database, amount: u64) -> Result {
             mvcc::BUMPED_REVISION_MAX
         ))
     })?;
+    old.map_or(Ok(()), |old| old.check_not_reused(bumped))?;
     let fields = [
         ("latest-revision", latest.into()),
         ("bump-amount", amount.into()),

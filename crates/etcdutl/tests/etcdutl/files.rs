@@ -423,11 +423,34 @@ fn a_restore_applies_the_wal_beside_a_database_or_fails() {
     let [member, renamed] = ["data/member", "renamed"].map(|dir| test_dir.0.join(dir));
     fs::rename(&member, &renamed).expect("renamed");
     assert!(restore("renamed/snap/db", "moved").contains(", 102, 101, "));
+    fs::create_dir(test_dir.0.join("alone")).expect("a folder");
+    test_dir.write("alone/db", &before);
+    let lone = "snapshot restore alone/db --skip-hash-check --data-dir lone";
+    assert!(test_dir.succeeds(lone).contains("no WAL is beside this database"));
+    for (number, copy) in ["renamed/db", "renamed/wal/db"].into_iter().enumerate() {
+        test_dir.write(copy, &before);
+        assert!(restore(copy, &format!("flat{number}")).contains(", 102, 101, "), "{copy}");
+        fs::remove_file(test_dir.0.join(copy)).expect("removed");
+    }
     fs::rename(&renamed, &member).expect("renamed");
+    test_dir.write("data/member/snap/db.bak", &before);
+    assert!(restore("data/member/snap/db.bak", "other-name").contains(", 102, 101, "));
+    // A snapshot is complete, wherever it is.
+    test_dir.write("data/member/snap/backup.db", &test_dir.read("backup.db"));
+    assert!(restore("data/member/snap/backup.db", "snapshot").contains(", 101, 100, "));
 
     let segment = "data/member/wal/0000000000000000-0000000000000000.wal";
     test_dir.write(segment, &[0x7f; 1 << 12]);
     test_dir.fails_with(COMMANDS[2], "restore the copy");
     test_dir.write("copy.db", &before);
     assert!(restore("copy.db", "behind").contains(", 101, 100, "));
+}
+
+#[test]
+fn a_restore_over_old_data_names_the_directory() {
+    let test_dir = TestDir::new("old-data");
+    let warning = r#""data" may hold data, such as "data/member";"#;
+    let text = test_dir.fails_with("snapshot restore backup.db --data-dir data", "not empty");
+    assert!(text.replace('\\', "").contains(warning), "{text}");
+    assert!(test_dir.succeeds("snapshot restore --help").contains("--set-aside"));
 }

@@ -117,6 +117,12 @@ impl Hub {
         self.pool.bytes()
     }
 
+    /// The size of the memory pool.
+    #[must_use]
+    pub fn pool_bytes(&self) -> usize {
+        self.options.reserve_bytes
+    }
+
     /// The first keys of some watchers, from the position `from` on, and the position of the next
     /// ones if there are more. The first position is 0. Keys are truncated after `key_bytes_max`
     /// bytes.

@@ -11,8 +11,8 @@ use api::service::Rpc;
 use api::txn::decode_txn_request;
 use api::{Error, Status};
 use bytes::Bytes;
-use client::relay::{self, Relay, Retry};
-use client::{Client, Kv as _, OpResponse};
+use client::relay::{Relay, Retry};
+use client::{Client, OpResponse};
 use cobra::Input;
 
 use super::cache::{AGE_MAX, Cache, CacheKey};
@@ -201,8 +201,8 @@ impl Kv {
         if self.forces_linearizable.get() {
             make_linearizable(&mut request);
         }
-        let response = match self.leases.as_ref().and_then(|leases| leases.for_caller(caller)) {
-            Some(leasing) => Box::pin(leasing.execute(request.into())).await.map_err(relay::status),
+        let response = match &self.leases {
+            Some(leases) => Box::pin(leases.execute(caller, &relay, request.into())).await,
             None => relay.execute(request.into()).await,
         };
         Ok(match response? {

@@ -7,9 +7,10 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use api::Error;
-use client::Client;
+use api::{Error, Status};
 use client::leasing::Leasing;
+use client::relay::{self, Relay};
+use client::{Client, Kv as _, Op, OpResponse};
 use tracing::warn;
 
 use super::cache::AGE_MAX;
@@ -25,12 +26,26 @@ impl KeyLeases {
         leases
     }
 
-    /// `None` if the request must go to a member as it is.
-    pub(super) fn for_caller(&self, caller: &Caller) -> Option<Leasing> {
-        if caller.token.is_some() {
-            return None;
+    /// Serves a request through the leases, or relays it if it needs the caller's token.
+    pub(super) async fn execute(
+        &self,
+        caller: &Caller,
+        relay: &Relay,
+        op: Op,
+    ) -> Result<OpResponse, Status> {
+        let leasing = self.0.borrow().clone();
+        match (leasing, &caller.token) {
+            (Some(leasing), None) => return leasing.execute(op).await.map_err(relay::status),
+            // While authentication is off, members ignore tokens. Such writes must respect leases.
+            (Some(leasing), Some(_)) if !matches!(op, Op::Get(_)) => {
+                match leasing.execute(op.clone()).await {
+                    Err(error) if is_auth_required(&error) => self.suspend(),
+                    result => return result.map_err(relay::status),
+                }
+            }
+            _ => {}
         }
-        self.0.borrow().clone()
+        relay.execute(op).await
     }
 
     pub(super) fn suspend(&self) {

@@ -4,6 +4,7 @@ mod calls;
 mod fairness;
 mod gateway;
 mod latency;
+mod leasing;
 mod limits;
 mod partitions;
 mod protocol;

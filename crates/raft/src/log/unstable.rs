@@ -1,6 +1,6 @@
 //! The part of the log that is not yet known to be on stable storage.
 
-use std::collections::VecDeque;
+use std::collections::{VecDeque, vec_deque};
 
 use crate::entry_id::EntryId;
 use crate::logger::{Logger, log_line};
@@ -35,10 +35,12 @@ impl Unstable {
         }
     }
 
+    #[inline]
     pub(crate) fn first_index(&self) -> Option<u64> {
         self.snapshot.as_ref().map(|snapshot| snapshot.metadata.index + 1)
     }
 
+    #[inline]
     pub(crate) fn last_index(&self) -> Option<u64> {
         if self.entries.is_empty() {
             self.snapshot.as_ref().map(|snapshot| snapshot.metadata.index)
@@ -47,6 +49,7 @@ impl Unstable {
         }
     }
 
+    #[inline]
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if let Some(pos) = index.checked_sub(self.offset) {
             return self.entries.get(usize::try_from(pos).ok()?).map(|entry| entry.term);
@@ -55,6 +58,7 @@ impl Unstable {
         if metadata.index == index { Some(metadata.term) } else { None }
     }
 
+    #[inline]
     pub(crate) fn has_entries(&self) -> bool {
         !self.entries.is_empty()
     }
@@ -71,11 +75,13 @@ impl Unstable {
         (self.offset_in_progress - self.offset) as usize
     }
 
+    #[inline]
     pub(crate) fn has_next_entries(&self) -> bool {
         self.entries.len() > self.in_progress_count()
     }
 
     /// Returns the entries that have not been passed to the application yet.
+    #[inline]
     pub(crate) fn next_entries(&self) -> impl ExactSizeIterator<Item = &Entry> {
         self.entries.range(self.in_progress_count()..)
     }
@@ -86,6 +92,7 @@ impl Unstable {
     }
 
     /// Marks all entries and the snapshot as passed to the application.
+    #[inline]
     pub(crate) fn accept_in_progress(&mut self) {
         self.offset_in_progress = self.offset + self.entries.len() as u64;
         self.snapshot_in_progress = self.snapshot.is_some();
@@ -173,7 +180,8 @@ impl Unstable {
     }
 
     /// Returns the entries of `[lo, hi)`, all of which must be in the unstable log.
-    pub(crate) fn slice(&self, lo: u64, hi: u64) -> impl Iterator<Item = &Entry> {
+    #[inline]
+    pub(crate) fn slice(&self, lo: u64, hi: u64) -> vec_deque::Iter<'_, Entry> {
         let upper = self.offset + self.entries.len() as u64;
         assert!(lo <= hi, "invalid unstable.slice {lo} > {hi}");
         assert!(

@@ -56,6 +56,7 @@ impl Entry {
     }
 
     /// Returns the number of bytes that `encode` appends.
+    #[inline]
     pub const fn encoded_len(&self) -> usize {
         nonzero_len(self.entry_type as u64)
             + nonzero_len(self.term)

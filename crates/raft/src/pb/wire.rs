@@ -46,6 +46,7 @@ struct FieldKey {
     wire_type: u64,
 }
 
+#[inline]
 const fn varint_len(value: u64) -> usize {
     ((value | 1).ilog2() as usize * 9 + 73) / 64
 }
@@ -85,18 +86,22 @@ pub(super) fn put_bytes(buf: &mut Vec<u8>, number: u32, value: &[u8]) {
     }
 }
 
+#[inline]
 pub(super) const fn uint_len(value: u64) -> usize {
     1 + varint_len(value)
 }
 
+#[inline]
 pub(super) const fn nonzero_len(value: u64) -> usize {
     if value == 0 { 0 } else { uint_len(value) }
 }
 
+#[inline]
 pub(super) const fn nested_len(len: usize) -> usize {
     1 + varint_len(len as u64) + len
 }
 
+#[inline]
 pub(super) const fn bytes_len(value: &Bytes) -> usize {
     if value.is_empty() { 0 } else { nested_len(value.len()) }
 }

@@ -56,7 +56,7 @@ impl<S: Storage> Raft<S> {
             return;
         }
         // The member might win with the votes of an outdated configuration.
-        if self.log.has_unapplied_conf_changes() {
+        if self.has_unapplied_conf_changes() {
             log_line!(
                 self.logger,
                 Warning,
@@ -193,7 +193,7 @@ impl<S: Storage> Raft<S> {
 
     // ---- candidates ----
 
-    pub(super) fn step_candidate(&mut self, m: Message) -> Result<(), Error> {
+    pub(super) fn step_candidate(&mut self, m: &mut Message) -> Result<(), Error> {
         let id = self.config.id;
         let expected_response = if self.state == StateType::PreCandidate {
             MessageType::PreVoteResp
@@ -220,7 +220,7 @@ impl<S: Storage> Raft<S> {
             // DIFF(etcd): etcd counts it, and may depose a leader that the voter still follows.
             MessageType::PreVoteResp if !m.reject && m.term != self.term + 1 => {}
             // A late response to a pre-vote must not count as a vote.
-            response if response == expected_response => self.handle_vote_response(&m),
+            response if response == expected_response => self.handle_vote_response(m),
             MessageType::TimeoutNow => log_line!(
                 self.logger,
                 Debug,

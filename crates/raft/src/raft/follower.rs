@@ -1,5 +1,7 @@
 //! Followers: accepting entries and snapshots, and forwarding requests to the leader.
 
+use std::mem::take;
+
 use super::Raft;
 use crate::config::{NONE, ReadOnlyOption};
 use crate::entry_id::EntryId;
@@ -11,30 +13,34 @@ use crate::status::StateType;
 use crate::storage::Storage;
 
 use super::election::Campaign;
+use super::membership::omits_initial_members;
 
 impl<S: Storage> Raft<S> {
-    pub(super) fn step_follower(&mut self, m: Message) -> Result<(), Error> {
+    pub(super) fn step_follower(&mut self, m: &mut Message) -> Result<(), Error> {
         let id = self.config.id;
         let term = self.term;
         match m.msg_type {
-            MessageType::Prop => return self.forward_proposal(m),
+            MessageType::Prop => return self.forward_proposal(take(m)),
             MessageType::App => {
                 self.record_leader_contact(m.from);
+                if omits_initial_members(&m.entries) && self.trk.config.voters.incoming.is_empty() {
+                    return Err(Error::SnapshotRequired);
+                }
                 self.handle_append(m);
             }
             MessageType::Heartbeat => {
                 self.record_leader_contact(m.from);
-                return self.handle_heartbeat(m);
+                return self.handle_heartbeat(take(m));
             }
             MessageType::Snap => {
                 self.record_leader_contact(m.from);
-                return self.handle_snapshot(m);
+                return self.handle_snapshot(take(m));
             }
             MessageType::TransferLeader => {
-                self.forward_to_leader(m, "leader transfer");
+                self.forward_to_leader(take(m), "leader transfer");
             }
             MessageType::ReadIndex => {
-                self.forward_to_leader(m, "index reading");
+                self.forward_to_leader(take(m), "index reading");
             }
             MessageType::ForgetLeader => {
                 if self.config.read_only_option == ReadOnlyOption::LeaseBased {
@@ -66,7 +72,7 @@ impl<S: Storage> Raft<S> {
                 // leader.
                 self.hup(Campaign::Transfer);
             }
-            MessageType::ReadIndexResp => match <[_; 1]>::try_from(m.entries) {
+            MessageType::ReadIndexResp => match <[_; 1]>::try_from(take(&mut m.entries)) {
                 Ok([entry]) => {
                     self.read_states.push(ReadState { index: m.index, request_ctx: entry.data })
                 }
@@ -126,16 +132,17 @@ impl<S: Storage> Raft<S> {
         self.send(m);
     }
 
-    fn handle_append(&mut self, m: Message) {
-        let Message { from: to, index, log_term, .. } = m;
-        let response = Message { msg_type: MessageType::AppResp, to, ..Message::default() };
+    fn handle_append(&mut self, m: &mut Message) {
+        let Message { from: to, index, log_term, .. } = *m;
+        let response = || Message { msg_type: MessageType::AppResp, to, ..Message::default() };
         // The committed part of this log matches the leader's, so the leader can continue after it.
         if index < self.log.committed {
-            return self.send(Message { index: self.log.committed, ..response });
+            return self.send(Message { index: self.log.committed, ..response() });
         }
         let prev = m.entry_id();
-        if let Some(last) = self.log.maybe_append(prev, m.entries, m.commit, &mut self.logger) {
-            return self.send(Message { index: last, ..response });
+        let entries = take(&mut m.entries);
+        if let Some(last) = self.log.maybe_append(prev, entries, m.commit, &mut self.logger) {
+            return self.send(Message { index: last, ..response() });
         }
         log_line!(
             self.logger,
@@ -148,7 +155,7 @@ impl<S: Storage> Raft<S> {
         // every index.
         let hint = EntryId { term: log_term, index: index.min(self.log.last_index()) };
         let EntryId { term: log_term, index: reject_hint } = self.log.find_conflict_by_term(hint);
-        self.send(Message { index, reject: true, reject_hint, log_term, ..response });
+        self.send(Message { index, reject: true, reject_hint, log_term, ..response() });
     }
 
     fn handle_heartbeat(&mut self, m: Message) -> Result<(), Error> {
@@ -206,7 +213,7 @@ impl<S: Storage> Raft<S> {
         }
         assert!(self.state == StateType::Follower, "{id:x} restores a snapshot as {}", self.state);
         let conf_state = &snapshot.metadata.conf_state;
-        if !conf_state.contains(id) {
+        if !self.accepts_snapshot_of(conf_state) {
             self.refused_snapshots += 1;
             log_line!(
                 self.logger,
@@ -233,6 +240,10 @@ impl<S: Storage> Raft<S> {
         if !restored.conf_state().is_equivalent(conf_state) {
             return Err("configuration contradicts itself");
         }
+        if self.log.storage.first_index() > self.pending_changes.snapshot_index {
+            self.trk_before_snapshot = Some(self.trk.clone());
+        }
+        self.pending_changes.snapshot_index = index;
         self.log.restore(snapshot, &mut self.logger);
         self.trk = self.trk.cleared();
         self.switch_to_config(restored.config, restored.progress);

@@ -1,5 +1,8 @@
 //! Leaders: replication, commitment, reads and leadership transfer.
 
+use std::mem::take;
+
+use super::membership::omits_initial_members;
 use super::{EntrySizes, Raft};
 use crate::config::NONE;
 use crate::describe::describe_conf_change;
@@ -13,12 +16,12 @@ use crate::trace::TraceEventType;
 use crate::tracker::ProgressState;
 
 impl<S: Storage> Raft<S> {
-    pub(super) fn step_leader(&mut self, m: Message) -> Result<(), Error> {
+    pub(super) fn step_leader(&mut self, m: &mut Message) -> Result<(), Error> {
         match m.msg_type {
             MessageType::Beat => self.broadcast_heartbeat(),
             MessageType::CheckQuorum => self.handle_check_quorum(),
-            MessageType::Prop => return self.handle_proposal(m.entries),
-            MessageType::ReadIndex => self.handle_read_index(m),
+            MessageType::Prop => return self.handle_proposal(take(&mut m.entries)),
+            MessageType::ReadIndex => self.handle_read_index(take(m)),
             MessageType::ForgetLeader => {}
             // all other messages concern the sender's progress
             _ if !self.trk.progress.contains(m.from) => log_line!(
@@ -28,8 +31,8 @@ impl<S: Storage> Raft<S> {
                 self.config.id,
                 m.from
             ),
-            MessageType::AppResp => return self.handle_append_response(&m),
-            MessageType::HeartbeatResp => return self.handle_heartbeat_response(&m),
+            MessageType::AppResp => return self.handle_append_response(m),
+            MessageType::HeartbeatResp => return self.handle_heartbeat_response(m),
             MessageType::SnapStatus => self.handle_snapshot_status(m.from, m.reject),
             MessageType::Unreachable => self.handle_unreachable(m.from),
             MessageType::TransferLeader => self.handle_transfer_leader(m.from),
@@ -55,7 +58,31 @@ impl<S: Storage> Raft<S> {
 
     // ---- proposals ----
 
-    pub(crate) fn handle_proposal(&mut self, mut entries: Vec<Entry>) -> Result<(), Error> {
+    /// Appends a normal entry, and leaves its messages to [`Self::send_proposals`].
+    ///
+    /// DIFF(etcd): etcd sends each proposal in a message of its own.
+    pub(crate) fn append_proposal(&mut self, entry: Entry) -> Result<(), Error> {
+        self.check_accepts_proposals()?;
+        if !self.append_entries([entry]) {
+            return Err(Error::ProposalDropped);
+        }
+        self.leader_state.has_unsent_proposals = true;
+        Ok(())
+    }
+
+    /// Sends what [`Self::append_proposal`] has appended, in as few messages as the limits allow.
+    pub(crate) fn send_proposals(&mut self) {
+        if !take(&mut self.leader_state.has_unsent_proposals) {
+            return;
+        }
+        self.acknowledge_own_log();
+        self.for_each_follower(|raft, to| {
+            raft.maybe_send_append(to, true);
+            while raft.maybe_send_append(to, false) {}
+        });
+    }
+
+    fn check_accepts_proposals(&mut self) -> Result<(), Error> {
         let id = self.config.id;
         // This leader was removed from the configuration.
         if !self.trk.progress.contains(id) {
@@ -71,6 +98,11 @@ impl<S: Storage> Raft<S> {
             );
             return Err(Error::ProposalDropped);
         }
+        Ok(())
+    }
+
+    fn handle_proposal(&mut self, mut entries: Vec<Entry>) -> Result<(), Error> {
+        self.check_accepts_proposals()?;
         let pending_conf_index = self.leader_state.pending_conf_index;
         for (entry, index) in entries.iter_mut().zip(self.log.last_index() + 1..) {
             if entry.entry_type.is_conf_change() && !self.admit_conf_change(entry, index) {
@@ -83,6 +115,7 @@ impl<S: Storage> Raft<S> {
             self.leader_state.pending_conf_index = pending_conf_index;
             return Err(Error::ProposalDropped);
         }
+        self.acknowledge_own_log();
         self.broadcast_append();
         Ok(())
     }
@@ -90,26 +123,37 @@ impl<S: Storage> Raft<S> {
     /// Whether a configuration change may go into the log at `index`.
     ///
     /// The check is a best effort, because the current configuration reflects only applied entries.
-    /// The one strict rule, a single change at a time, is enforced by `pending_conf_index`.
+    /// The one strict rule is a single change of the voters at a time.
     fn admit_conf_change(&mut self, entry: &Entry, index: u64) -> bool {
         let change = entry.decode_conf_change().ok().flatten();
         let change = change.expect("validated before it is stepped");
         let pending_conf_index = self.leader_state.pending_conf_index;
         let is_joint = self.trk.config.voters.is_joint();
-        let leaves_joint = change.changes.is_empty();
         let failed_check = if pending_conf_index > self.log.applied {
             format!(
                 "possible unapplied conf change at index {pending_conf_index} (applied to {})",
                 self.log.applied
             )
-        } else if is_joint && !leaves_joint {
+        } else if self.pending_changes.awaited().len() > 0 {
+            let index = self.pending_changes.last_index;
+            format!("the conf change at index {index} was not passed to apply_conf_change")
+        } else if is_joint && !change.is_leave_joint() {
+            // DIFF(etcd): etcd admits an empty change that enters a joint configuration again.
             "must transition out of joint config first".to_owned()
-        } else if !is_joint && leaves_joint {
+        } else if !is_joint && change.changes.is_empty() {
             "not in joint state; refusing empty conf change".to_owned()
         } else {
             String::new()
         };
-        if !failed_check.is_empty() && !self.config.disable_conf_change_validation {
+        // An earlier change of the same proposal is not in the log yet.
+        //
+        // DIFF(etcd): without validation, etcd admits any number of changes of the voters.
+        let is_exempt = || {
+            self.config.disable_conf_change_validation
+                && pending_conf_index <= self.log.last_index()
+                && !self.may_voters_change()
+        };
+        if !failed_check.is_empty() && !is_exempt() {
             log_line!(
                 self.logger,
                 Info,
@@ -126,13 +170,17 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Appends entries to the leader's own log. Returns false if too much is uncommitted already.
-    pub(super) fn append_entries(&mut self, mut entries: Vec<Entry>) -> bool {
+    pub(super) fn append_entries(
+        &mut self,
+        mut entries: impl AsMut<[Entry]> + IntoIterator<Item = Entry>,
+    ) -> bool {
         let first_index = self.log.last_index() + 1;
-        for (entry, index) in entries.iter_mut().zip(first_index..) {
+        let slice = entries.as_mut();
+        for (entry, index) in slice.iter_mut().zip(first_index..) {
             entry.term = self.term;
             entry.index = index;
         }
-        if !self.add_uncommitted(EntrySizes::of(&entries).payload) {
+        if !self.add_uncommitted(EntrySizes::of(slice).payload) {
             log_line!(
                 self.logger,
                 Warning,
@@ -141,20 +189,22 @@ impl<S: Storage> Raft<S> {
             );
             return false;
         }
-        for _ in entries.iter().filter(|entry| entry.entry_type == EntryType::Normal) {
+        for _ in slice.iter().filter(|entry| entry.entry_type == EntryType::Normal) {
             self.trace(TraceEventType::Replicate);
         }
-        let last_index = first_index + entries.len() as u64 - 1;
         self.log.append(entries, first_index, &mut self.logger);
-        // The leader's own log counts towards the quorum, but only once it is durable. So the
-        // leader sends itself an acknowledgement, which waits for the write.
+        true
+    }
+
+    /// The leader's own log counts towards the quorum, but only once it is durable. So the leader
+    /// sends itself an acknowledgement, which waits for the write.
+    pub(super) fn acknowledge_own_log(&mut self) {
         self.send(Message {
             msg_type: MessageType::AppResp,
             to: self.config.id,
-            index: last_index,
+            index: self.log.last_index(),
             ..Message::default()
         });
-        true
     }
 
     /// Adds `payload` to the uncommitted size, or returns false if that would exceed the limit. The
@@ -212,7 +262,8 @@ impl<S: Storage> Raft<S> {
     /// anything was sent.
     pub(super) fn maybe_send_append(&mut self, to: u64, send_if_empty: bool) -> bool {
         let Some(progress) = self.trk.progress.get_mut(to) else { return false };
-        if progress.is_paused() {
+        let has_all_entries = progress.next_index > self.log.last_index();
+        if progress.is_paused() || (has_all_entries && !send_if_empty) {
             return false;
         }
         let index = progress.next_index - 1;
@@ -238,6 +289,9 @@ impl<S: Storage> Raft<S> {
         };
         if entries.is_empty() && !send_if_empty {
             return false;
+        }
+        if omits_initial_members(&entries) && self.log.snapshot().is_ok_and(|s| !s.is_empty()) {
+            return self.maybe_send_snapshot(to);
         }
         let commit = self.log.committed;
         progress.sent_entries(entries.len(), EntrySizes::of(&entries).payload);
@@ -288,9 +342,26 @@ impl<S: Storage> Raft<S> {
             }
             Err(error) => panic!("storage failed to return a snapshot: {error}"),
         };
-        assert!(!snapshot.is_empty(), "need non-empty snapshot");
         let index = snapshot.metadata.index;
         let term = snapshot.metadata.term;
+        let compacted = self.log.first_index() - 1;
+        let outdated = &mut self.leader_state.outdated_snapshots;
+        // DIFF(etcd): etcd panics.
+        if snapshot.is_empty() {
+            if outdated.insert(to, compacted).is_none() {
+                log_line!(
+                    self.logger,
+                    Warning,
+                    "{id:x} has compacted entries that {to:x} needs; take a snapshot"
+                );
+            }
+            return false;
+        }
+        if snapshot.metadata.conf_state.contains(to) && index >= compacted {
+            outdated.remove(&to);
+        } else {
+            outdated.insert(to, index.max(compacted));
+        }
         log_line!(
             self.logger,
             Debug,
@@ -304,11 +375,6 @@ impl<S: Storage> Raft<S> {
             Debug,
             "{id:x} paused sending replication messages to {to:x} [{progress}]"
         );
-        if snapshot.metadata.conf_state.contains(to) {
-            self.leader_state.outdated_snapshots.remove(&to);
-        } else {
-            self.leader_state.outdated_snapshots.insert(to, index);
-        }
         self.send(Message {
             msg_type: MessageType::Snap,
             to,
@@ -318,7 +384,7 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Returns the followers whose last snapshot did not list them, and that are still behind it.
+    /// Returns the followers for which the last snapshot was of no use, and that are still behind.
     pub(crate) fn members_needing_newer_snapshot(&self) -> Vec<u64> {
         let is_behind =
             |id, index| self.trk.progress.get(id).is_some_and(|p| p.match_index < index);

@@ -21,6 +21,7 @@ impl Outbox {
     /// and they are too rare to be worth a proof that they need not wait.
     ///
     /// Returns whether the message waits.
+    #[inline(always)]
     pub(crate) fn send(&mut self, term: u64, mut m: Message) -> bool {
         if m.from == NONE {
             m.from = self.id;

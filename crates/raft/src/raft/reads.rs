@@ -41,8 +41,9 @@ impl<S: Storage> Raft<S> {
     fn confirm_read(&mut self, m: Message) {
         let commit = self.log.committed;
         // DIFF(etcd): etcd does not check that the single voter is this member. A removed leader
-        // then responds with an index that the voter has long passed.
-        if self.trk.is_singleton() && self.trk.config.voters.contains(self.config.id) {
+        // then responds with an index that the voter has long passed. In a joint configuration of
+        // only the leader, etcd waits for a heartbeat response that never comes.
+        if self.trk.config.voters.vote_result(|id| Some(id == self.config.id)) == VoteResult::Won {
             return self.respond_to_read(m, commit);
         }
         match self.read_only.option {

@@ -75,8 +75,9 @@ impl<S: Storage> Raft<S> {
         self.leader_state.pending_conf_index = self.log.last_index();
         self.trace(TraceEventType::BecomeLeader);
         // Entries of earlier terms commit only along with one of this term: thesis §3.6.2.
-        let accepted = self.append_entries(vec![Entry::default()]);
+        let accepted = self.append_entries([Entry::default()]);
         assert!(accepted, "empty entry was dropped");
+        self.acknowledge_own_log();
         log_line!(self.logger, Info, "{id:x} became leader at term {}", self.term);
     }
 }

@@ -5,7 +5,6 @@ use super::Raft;
 use crate::entry_id::EntryId;
 use crate::logger::log_line;
 use crate::pb::{Entry, MessageType, Snapshot};
-use crate::status::StateType;
 use crate::storage::Storage;
 
 /// The total size of some entries in bytes.
@@ -18,6 +17,7 @@ pub(crate) struct EntrySizes {
 }
 
 impl EntrySizes {
+    #[inline]
     pub(crate) fn of(entries: &[Entry]) -> Self {
         entries.iter().fold(Self::default(), |sizes, entry| Self {
             encoded: sizes.encoded + entry.encoded_len() as u64,
@@ -51,8 +51,20 @@ impl<S: Storage> Raft<S> {
         );
     }
 
+    /// Whether a snapshot from the leader must wait until the entries before it are applied.
+    // DIFF(etcd): with asynchronous writes, etcd may apply those entries on top of the snapshot.
+    #[inline]
+    pub(crate) const fn snapshot_awaits_apply(&self) -> bool {
+        self.config.async_storage_writes
+            && !self.config.app_manages_snapshots
+            && self.log.applying > self.log.applied
+            && self.log.next_unstable_snapshot().is_some()
+    }
+
     pub(super) fn applied_snapshot(&mut self, snapshot: Option<&Snapshot>) {
         if let Some(snapshot) = snapshot {
+            // An application that manages snapshots may skip the entries before this one.
+            self.pending_changes.discard_to(snapshot.metadata.index);
             self.applied_snapshot_at(snapshot.metadata.index);
         }
     }
@@ -71,11 +83,6 @@ impl<S: Storage> Raft<S> {
     pub(super) fn applied_to(&mut self, index: u64, size: u64) {
         let applied = index.max(self.log.applied);
         self.log.applied_to(applied, size);
-        if self.state == StateType::Leader
-            && self.trk.config.auto_leave
-            && applied >= self.leader_state.pending_conf_index
-        {
-            self.leave_joint_automatically();
-        }
+        self.maybe_leave_joint();
     }
 }

@@ -9,6 +9,7 @@ use crate::storage::Storage;
 
 impl<S: Storage> Raft<S> {
     /// Checks a message from a peer.
+    #[inline]
     pub(crate) fn validate(&self, m: &Message) -> Result<(), Error> {
         if m.msg_type.is_local() || is_local_target(m.from) {
             return Err(Error::StepLocalMsg);
@@ -67,6 +68,7 @@ pub(crate) fn validate_proposal(m: &Message) -> Result<(), &'static str> {
 
 /// Checks that the entries continue `index` and `log_term` without a gap, and that their terms
 /// neither decrease nor exceed the leader's.
+#[inline]
 fn validate_append(m: &Message) -> Result<(), &'static str> {
     // The index after the last entry must be a valid number too.
     if m.index.checked_add(m.entries.len() as u64).is_none_or(|last| last == u64::MAX) {

@@ -1,5 +1,7 @@
 //! Returns pending work to the application as a [`Ready`], and handles its acknowledgement.
 
+use std::mem::{replace, swap, take};
+
 use super::RawNode;
 use crate::entry_id::EntryId;
 use crate::pb::{Entry, HardState, Message, Snapshot};
@@ -18,9 +20,8 @@ use crate::trace::TraceEventType;
 /// `messages` while it writes (thesis §10.2.1), a follower must not.
 ///
 /// With `async_storage_writes`, `messages` contains all storage work, and the other fields except
-/// `read_states` and `soft_state` are just for information. A snapshot may then be installed while
-/// older entries still wait to be applied; the application must skip those at or before the
-/// snapshot's index.
+/// `read_states` and `soft_state` are just for information. A snapshot, and all writes after it,
+/// then wait until the earlier `StorageApply` messages are acknowledged.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// The leader and this member's role, if either has changed.
@@ -40,11 +41,27 @@ pub struct Ready {
     pub messages: Vec<Message>,
     /// Whether `entries` and `hard_state` must be durable before `messages` are sent; a `snapshot`
     /// always must. This is false if only the commit index has changed, which may be lost in a
-    /// crash. But if entries that are written later become durable, the commit index must be
-    /// durable too. Otherwise a member could restart with a second configuration change in its log
-    /// without knowing that the first is committed, and win an election in an outdated
-    /// configuration.
+    /// crash. A member that keeps later configuration changes without it may be unable to campaign
+    /// until it hears from a leader, so make it durable with the next entries.
     pub must_sync: bool,
+}
+
+/// Empty vectors for the next `Ready`.
+#[derive(Debug, Default)]
+pub(super) struct SpareVectors {
+    entries: Vec<Entry>,
+    messages: Vec<Message>,
+    read_states: Vec<ReadState>,
+}
+
+/// Keeps a vector of a finished `Ready` for the next one, unless it is very large.
+#[inline]
+fn recycle<T>(mut used: Vec<T>, spare: &mut Vec<T>) {
+    const RETAINED_CAPACITY: usize = 1024;
+    if used.capacity() <= RETAINED_CAPACITY {
+        used.clear();
+        *spare = used;
+    }
 }
 
 /// What `advance` will acknowledge.
@@ -77,6 +94,9 @@ impl<S: Storage> RawNode<S> {
     /// Whether [`ready`](Self::ready) would return any work. This is a cheap check.
     pub fn has_ready(&self) -> bool {
         let raft = &self.raft;
+        if raft.snapshot_awaits_apply() {
+            return self.has_ready_without_writes();
+        }
         let hard_state = raft.hard_state();
         !raft.outbox.msgs.is_empty()
             || !raft.outbox.msgs_after_append.is_empty()
@@ -94,29 +114,32 @@ impl<S: Storage> RawNode<S> {
     /// # Panics
     /// If the previous `Ready` was not passed to `advance`, or if the storage breaks the rules of
     /// [`Storage`].
+    #[inline]
     pub fn ready(&mut self) -> Ready {
         assert!(!self.has_unacked_ready, "two accepted Ready structs without call to Advance");
-        let mut ready = std::mem::take(&mut self.spare_ready);
+        if self.raft.snapshot_awaits_apply() {
+            return self.ready_without_writes();
+        }
+        self.raft.send_proposals();
         let raft = &mut self.raft;
-        ready.entries.extend(raft.log.next_unstable_entries().cloned());
-        ready.committed_entries = raft.log.next_committed_entries(!self.async_storage_writes);
-        ready.messages = std::mem::replace(&mut raft.outbox.msgs, ready.messages);
-        ready.read_states = std::mem::replace(&mut raft.read_states, ready.read_states);
         let soft_state = raft.soft_state();
-        if soft_state != self.prev_soft_state {
-            self.prev_soft_state = soft_state;
-            ready.soft_state = Some(soft_state);
-        }
+        let prev_soft_state = replace(&mut self.prev_soft_state, soft_state);
         let hard_state = raft.hard_state();
-        let prev = self.prev_hard_state;
-        if hard_state != prev {
-            self.prev_hard_state = hard_state;
-            ready.hard_state = Some(hard_state);
+        let prev = replace(&mut self.prev_hard_state, hard_state);
+        let mut ready = Ready {
+            soft_state: (soft_state != prev_soft_state).then_some(soft_state),
+            hard_state: (hard_state != prev).then_some(hard_state),
+            read_states: replace(&mut raft.read_states, take(&mut self.spare.read_states)),
+            entries: take(&mut self.spare.entries),
+            snapshot: raft.log.next_unstable_snapshot().cloned(),
+            committed_entries: raft.log.next_committed_entries(!self.async_storage_writes),
+            messages: replace(&mut raft.outbox.msgs, take(&mut self.spare.messages)),
+            must_sync: hard_state.vote != prev.vote || hard_state.term != prev.term,
+        };
+        if raft.log.has_next_unstable_entries() {
+            ready.entries.extend(raft.log.next_unstable_entries().cloned());
+            ready.must_sync = true;
         }
-        ready.snapshot = raft.log.next_unstable_snapshot().cloned();
-        ready.must_sync = !ready.entries.is_empty()
-            || hard_state.vote != prev.vote
-            || hard_state.term != prev.term;
         if known_bugs::known_bug!("term-not-fsynced") {
             ready.must_sync = !ready.entries.is_empty() || hard_state.vote != prev.vote;
         }
@@ -129,6 +152,7 @@ impl<S: Storage> RawNode<S> {
         }
         let raft = &mut self.raft;
         raft.log.accept_unstable();
+        raft.pending_changes.extend(&ready.committed_entries);
         if let Some(last) = ready.committed_entries.last() {
             raft.log.accept_applying(last.index, sizes.encoded, !self.async_storage_writes);
         }
@@ -137,10 +161,12 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Acknowledges that all work in `ready` is done. `ready` is passed back only to reuse its
-    /// memory, so fields may have been moved out of it.
+    /// memory, so fields may have been moved out of it. The application may also apply the snapshot
+    /// and the committed entries later, as long as it keeps their order.
     ///
     /// # Panics
     /// If there is no `Ready` to acknowledge, or with `async_storage_writes`.
+    #[inline]
     pub fn advance(&mut self, ready: Ready) {
         assert!(
             !self.async_storage_writes,
@@ -150,12 +176,11 @@ impl<S: Storage> RawNode<S> {
         self.has_unacked_ready = false;
         // Step these messages before the entries are marked as stable, so that the terms of the
         // entries are still in memory.
-        let mut self_responses = std::mem::take(&mut self.pending_advance.self_responses);
-        for m in self_responses.drain(..) {
+        for m in &mut self.pending_advance.self_responses {
             // A message to itself may be outdated by now, which is not an error.
             let _ = self.raft.step(m);
         }
-        self.pending_advance.self_responses = self_responses;
+        self.pending_advance.self_responses.clear();
         if let Some(StableEntries { term, last_id }) = self.pending_advance.stable.take() {
             self.raft.stable_entries(term, last_id);
         }
@@ -165,24 +190,9 @@ impl<S: Storage> RawNode<S> {
         if let Some(AppliedEntries { last_index, sizes }) = self.pending_advance.applied.take() {
             self.raft.applied_entries(last_index, sizes);
         }
-        self.recycle(ready);
-    }
-
-    /// Keeps the vectors of a finished `Ready` for the next one, unless they are very large.
-    fn recycle(&mut self, mut ready: Ready) {
-        const RETAINED_CAPACITY: usize = 1024;
-        ready.entries.clear();
-        ready.messages.clear();
-        ready.read_states.clear();
-        if ready.entries.capacity() <= RETAINED_CAPACITY {
-            self.spare_ready.entries = ready.entries;
-        }
-        if ready.messages.capacity() <= RETAINED_CAPACITY {
-            self.spare_ready.messages = ready.messages;
-        }
-        if ready.read_states.capacity() <= RETAINED_CAPACITY {
-            self.spare_ready.read_states = ready.read_states;
-        }
+        recycle(ready.entries, &mut self.spare.entries);
+        recycle(ready.messages, &mut self.spare.messages);
+        recycle(ready.read_states, &mut self.spare.read_states);
     }
 
     /// Whether committed entries may be passed to the application before they are stable. They may
@@ -194,16 +204,18 @@ impl<S: Storage> RawNode<S> {
 
     /// Remembers what `advance` will acknowledge, and adds the messages that must wait until this
     /// `Ready` is written.
+    #[inline]
     fn prepare_advance(&mut self, ready: &mut Ready, sizes: EntrySizes) {
         let raft = &mut self.raft;
         let id = raft.id();
-        for m in raft.outbox.msgs_after_append.drain(..) {
-            let target = if m.to == id {
-                &mut self.pending_advance.self_responses
-            } else {
-                &mut ready.messages
-            };
-            target.push(m);
+        let waiting = &mut raft.outbox.msgs_after_append;
+        if waiting.iter().all(|m| m.to == id) {
+            swap(waiting, &mut self.pending_advance.self_responses);
+        } else {
+            if waiting.iter().any(|m| m.to == id) {
+                self.pending_advance.self_responses.extend(waiting.extract_if(.., |m| m.to == id));
+            }
+            ready.messages.append(waiting);
         }
         self.pending_advance.stable = if raft.log.has_next_or_in_progress_unstable_entries() {
             Some(StableEntries { term: raft.term(), last_id: raft.log.last_entry_id() })

@@ -1,6 +1,8 @@
 //! The work for the storage as messages, for
 //! [`Config::async_storage_writes`](crate::Config::async_storage_writes).
 
+use std::mem::{replace, take};
+
 use super::{RawNode, Ready};
 use crate::config::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD};
 use crate::entry_id::EntryId;
@@ -8,6 +10,27 @@ use crate::pb::{HardState, Message, MessageType};
 use crate::storage::Storage;
 
 impl<S: Storage> RawNode<S> {
+    #[cold]
+    pub(super) fn has_ready_without_writes(&self) -> bool {
+        !self.raft.outbox.msgs.is_empty()
+            || !self.raft.read_states.is_empty()
+            || self.raft.soft_state() != self.prev_soft_state
+    }
+
+    /// Returns the work that does not depend on a snapshot that must wait. The later entries, the
+    /// commit index and the acknowledgements do, so no write is passed on before it.
+    #[cold]
+    pub(super) fn ready_without_writes(&mut self) -> Ready {
+        let soft_state = self.raft.soft_state();
+        let prev_soft_state = replace(&mut self.prev_soft_state, soft_state);
+        Ready {
+            soft_state: (soft_state != prev_soft_state).then_some(soft_state),
+            read_states: take(&mut self.raft.read_states),
+            messages: take(&mut self.raft.outbox.msgs),
+            ..Ready::default()
+        }
+    }
+
     pub(super) fn push_storage_messages(&mut self, ready: &mut Ready) {
         let needs_append = !ready.entries.is_empty()
             || ready.hard_state.is_some()
@@ -37,7 +60,7 @@ impl<S: Storage> RawNode<S> {
     }
 
     fn storage_append(&mut self, ready: &Ready) -> Message {
-        let mut responses = std::mem::take(&mut self.raft.outbox.msgs_after_append);
+        let mut responses = take(&mut self.raft.outbox.msgs_after_append);
         // This comes after the member's responses to itself, as in `advance`.
         responses.extend(self.storage_append_resp(ready));
         // A hard state of zeros means "unchanged".

@@ -7,7 +7,7 @@ use super::cluster::{Cluster, Recipient};
 use super::directive::{Directive, parse_bool, parse_number};
 use crate::config::{Config, NO_LIMIT, ReadOnlyOption};
 use crate::describe::conf_changes_from_string;
-use crate::pb::{ConfChange, ConfChangeTransition, ConfChangeV2, MessageType, Snapshot};
+use crate::pb::{ConfChange, ConfChangeTransition, ConfChangeV2, Entry, MessageType, Snapshot};
 
 /// Runs a command and returns its output, or `ok` if it prints nothing.
 pub(super) fn handle(env: &mut Cluster, directive: &Directive) -> Result<String, Failure> {
@@ -68,7 +68,10 @@ fn dispatch(env: &mut Cluster, directive: &Directive) -> Result<(), Failure> {
         },
         "propose" => {
             let data = Bytes::copy_from_slice(directive.arg_key(1)?.as_bytes());
-            env.with_node(node_id()?, |node| node.propose(data))?.map_err(Failure::reported)
+            // Unlike `propose`, this sends the entry at once, as etcd does.
+            let entries = vec![Entry { data, ..Entry::default() }];
+            env.with_node(node_id()?, |node| node.propose_entries(entries))?
+                .map_err(Failure::reported)
         }
         "propose-conf-change" => propose_conf_change(env, directive),
         "report-unreachable" => match directive.ids()?[..] {

@@ -30,6 +30,7 @@ impl Inflights {
     }
 
     /// Records a sent message whose last entry is at `index`. Panics if the window is full.
+    #[inline]
     pub fn add(&mut self, index: u64, bytes: u64) {
         assert!(!self.is_full(), "cannot add into a Full inflights");
         self.window.push_back(Inflight { last_index: index, bytes });
@@ -38,6 +39,7 @@ impl Inflights {
 
     /// Removes the messages whose last entry is at or before `index`, because the follower has
     /// acknowledged them.
+    #[inline]
     pub fn free_le(&mut self, index: u64) {
         while let Some(&Inflight { last_index, bytes }) = self.window.front() {
             if index < last_index {
@@ -50,6 +52,7 @@ impl Inflights {
     }
 
     /// Whether a limit is reached, so that no further entries may be sent.
+    #[inline]
     pub fn is_full(&self) -> bool {
         self.window.len() >= self.count_max || (self.bytes_max != 0 && self.bytes >= self.bytes_max)
     }

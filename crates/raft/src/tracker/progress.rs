@@ -106,6 +106,7 @@ impl Progress {
 
     /// Records that an append was sent with `entries` entries from `next_index` on, and a payload
     /// of `bytes` bytes.
+    #[inline]
     pub(crate) fn sent_entries(&mut self, entries: usize, bytes: u64) {
         match self.state {
             ProgressState::Replicate => {
@@ -137,6 +138,7 @@ impl Progress {
 
     /// Records that the follower's log matches up to `index`. Returns false if that was known
     /// already.
+    #[inline]
     pub(crate) fn maybe_update(&mut self, index: u64) -> bool {
         if index <= self.match_index {
             return false;
@@ -213,20 +215,24 @@ pub struct ProgressMap {
 }
 
 impl ProgressMap {
+    #[inline]
     fn position(&self, id: u64) -> Result<usize, usize> {
         self.members.binary_search_by_key(&id, |(id, _)| *id)
     }
 
     /// Returns the progress of `id`.
+    #[inline]
     pub fn get(&self, id: u64) -> Option<&Progress> {
         self.position(id).ok().map(|pos| &self.members[pos].1)
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut Progress> {
         self.position(id).ok().map(|pos| &mut self.members[pos].1)
     }
 
     /// Whether `id` is tracked.
+    #[inline]
     pub fn contains(&self, id: u64) -> bool {
         self.position(id).is_ok()
     }
@@ -253,6 +259,7 @@ impl ProgressMap {
     }
 
     /// Returns the ID at position `pos`, for loops that modify the progress of members.
+    #[inline]
     pub(crate) fn id_at(&self, pos: usize) -> u64 {
         self.members[pos].0
     }

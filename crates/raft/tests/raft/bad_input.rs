@@ -6,12 +6,16 @@ use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
+use raft::confchange::Changer;
+use raft::tracker::ProgressTracker;
 use raft::{
     ConfChange, ConfChangeError, ConfChangeSingle, ConfChangeTransition, ConfChangeType,
     ConfChangeV2, ConfState, Config, Entry, EntryType, Error, HardState, LOCAL_APPEND_THREAD,
     MemoryStorage, Message, MessageType, Peer, RawNode, ReadOnlyOption, Ready, Snapshot,
     SnapshotMetadata, Storage, StorageError,
 };
+
+use crate::commit_change;
 
 type Node = RawNode<MemoryStorage>;
 
@@ -248,8 +252,11 @@ fn a_storage_without_its_state_starts_no_member() {
         "unable to restore config: removed all voters"
     );
     let twice = ConfState { learners: vec![2], ..voters(vec![1, 2]) };
-    let text = start(HardState::default(), twice);
-    assert!(text.starts_with("stored config contradicts itself: ConfState {"), "{text}");
+    let not_joint = ConfState { auto_leave: Some(true), ..voters(vec![1]) };
+    for conf_state in [twice, not_joint, voters(vec![1, 1])] {
+        let text = start(HardState::default(), conf_state);
+        assert!(text.starts_with("stored config contradicts itself: ConfState {"), "{text}");
+    }
 }
 
 /// Returns a leader whose follower needs stored entries, right after the storage has become faulty.
@@ -281,7 +288,6 @@ fn a_storage_that_returns_what_it_must_not_is_an_assertion() {
         (Fault::NoEntries, "storage returned the wrong entries for [2, 6)"),
         (Fault::OtherEntries, "storage returned the wrong entries for [2, 6)"),
         (Fault::TooManyEntries, "storage returned the wrong entries for [2, 6)"),
-        (Fault::EmptySnapshot, "need non-empty snapshot"),
         (
             Fault::Unavailable,
             "entries[2:6) is unavailable from storage: requested entry at index is unavailable",
@@ -303,6 +309,7 @@ fn compacted_entries_are_replaced_by_a_snapshot() {
 
     // A snapshot that is not ready yet is requested again later.
     assert!(!sends_snapshot(leader_with_fault(Fault::NoSnapshot)));
+    assert!(!sends_snapshot(leader_with_fault(Fault::EmptySnapshot)));
 }
 
 #[test]
@@ -321,15 +328,8 @@ fn memory_storage_names_what_is_not_there() {
     assert_eq!(error_text(storage.compact(2)), compacted);
     assert_eq!(error_text(storage.apply_snapshot(snapshot_of(&[1], 1, 1))), out_of_date);
     assert_eq!(error_text(storage.create_snapshot(1, None, Bytes::new())), out_of_date);
-    let last = "lastindex(4)";
-    assert_eq!(
-        panic_message(|| drop(storage.compact(5))),
-        format!("compact 5 is out of bound {last}")
-    );
-    assert_eq!(
-        panic_message(|| drop(storage.create_snapshot(5, None, Bytes::new()))),
-        format!("snapshot 5 is out of bound {last}")
-    );
+    assert_eq!(error_text(storage.compact(5)), unavailable);
+    assert_eq!(error_text(storage.create_snapshot(5, None, Bytes::new())), unavailable);
     assert_eq!(
         panic_message(|| storage.append(&[entry(2, 6)])),
         "missing log entry [last: 4, append at: 6]"
@@ -376,6 +376,7 @@ fn a_proposal_is_dropped_while_leadership_moves_and_by_the_removed() {
     let mut node = leader_of_two();
     let remove =
         ConfChange { change_type: ConfChangeType::RemoveNode, node_id: 1, ..ConfChange::default() };
+    commit_change(&mut node, &remove.to_v2());
     node.apply_conf_change(&remove.to_v2()).expect("possible");
     assert_eq!(node.propose("x".into()), Err(Error::ProposalDropped));
 }
@@ -395,10 +396,15 @@ fn malformed_proposals_are_rejected() {
     assert_eq!(error_text(node.propose_entries(Vec::new())), rejected("no entries"));
     let data = Bytes::from_static(b"\xff");
     let broken = Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() };
-    assert_eq!(
-        error_text(node.propose_entries(vec![broken])),
-        rejected("malformed configuration change")
-    );
+    let data = Bytes::from_static(&[8, 7]);
+    let unknown_transition =
+        Entry { entry_type: EntryType::ConfChangeV2, data, ..Entry::default() };
+    for entry in [broken, unknown_transition] {
+        assert_eq!(
+            error_text(node.propose_entries(vec![entry])),
+            rejected("malformed configuration change")
+        );
+    }
     assert!(!node.has_ready());
 }
 
@@ -437,26 +443,32 @@ fn impossible_changes_are_rejected_and_change_nothing() {
     };
     let add = single(ConfChangeType::AddNode, 2);
     let remove = single(ConfChangeType::RemoveNode, 1);
+    let reserved = single(ConfChangeType::AddLearnerNode, LOCAL_APPEND_THREAD);
+    let apply = |node: &mut Node, change: ConfChangeV2| {
+        commit_change(node, &change);
+        node.apply_conf_change(&change)
+    };
 
-    let mut node = leader_with(Config::new(1));
+    let mut node = leader_with(Config { disable_conf_change_validation: true, ..Config::new(1) });
     let before = node.status().config.to_string();
-    assert_eq!(node.apply_conf_change(&change(&[remove])), Err(ConfChangeError::RemovedAllVoters));
-    assert_eq!(node.apply_conf_change(&change(&[])), Err(ConfChangeError::NotJoint));
-    assert_eq!(node.apply_conf_change(&joint(&[remove])), Err(ConfChangeError::RemovedAllVoters));
+    assert_eq!(apply(&mut node, change(&[remove])), Err(ConfChangeError::RemovedAllVoters));
+    assert_eq!(apply(&mut node, change(&[])), Err(ConfChangeError::NotJoint));
+    assert_eq!(apply(&mut node, joint(&[remove])), Err(ConfChangeError::RemovedAllVoters));
+    assert_eq!(apply(&mut node, change(&[reserved])), Err(ConfChangeError::ReservedId(u64::MAX)));
     assert_eq!(node.status().config.to_string(), before);
 
-    node.apply_conf_change(&joint(&[add])).expect("possible");
+    apply(&mut node, joint(&[add])).expect("possible");
     let before = node.status().config.to_string();
-    assert_eq!(node.apply_conf_change(&joint(&[add])), Err(ConfChangeError::AlreadyJoint));
-    assert_eq!(node.apply_conf_change(&change(&[add])), Err(ConfChangeError::SimpleInJoint));
+    assert_eq!(apply(&mut node, joint(&[add])), Err(ConfChangeError::AlreadyJoint));
+    assert_eq!(apply(&mut node, change(&[add])), Err(ConfChangeError::SimpleInJoint));
     assert_eq!(node.status().config.to_string(), before);
 
-    let mut node = RawNode::new(Config::new(1), MemoryStorage::new()).expect("valid");
-    assert_eq!(node.apply_conf_change(&joint(&[add])), Err(ConfChangeError::ZeroVoterJoint));
-    let mut node = node_with(Config::new(1), &[1]);
+    let changer = Changer { tracker: &ProgressTracker::new(1, 0), last_index: 0 };
+    assert_eq!(changer.change(&joint(&[add])).err(), Some(ConfChangeError::ZeroVoterJoint));
+    let mut node = leader_with(Config { disable_conf_change_validation: true, ..Config::new(1) });
     let learner = single(ConfChangeType::AddLearnerNode, 2);
-    node.apply_conf_change(&change(&[learner])).expect("a learner is no voter");
-    assert_eq!(node.apply_conf_change(&change(&[])), Err(ConfChangeError::NotJoint));
+    apply(&mut node, change(&[learner])).expect("a learner is no voter");
+    assert_eq!(apply(&mut node, change(&[])), Err(ConfChangeError::NotJoint));
 }
 
 // ---- messages ----
@@ -556,6 +568,10 @@ fn messages_of_no_correct_peer_are_rejected_and_change_nothing() {
         ),
         (
             Message { context: vec![1; 8].into(), ..from_2(HeartbeatResp) },
+            "MsgHeartbeatResp from 2: echoes a read that was not asked for",
+        ),
+        (
+            Message { context: vec![0].into(), ..from_2(HeartbeatResp) },
             "MsgHeartbeatResp from 2: echoes a read that was not asked for",
         ),
     ];

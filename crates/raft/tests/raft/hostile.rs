@@ -4,8 +4,8 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
 use raft::{
-    ConfState, Config, Entry, EntryType, MemoryStorage, Message, MessageType, Peer, RawNode,
-    ReadOnlyOption, Snapshot, SnapshotMetadata,
+    ConfChange, ConfState, Config, Entry, EntryType, MemoryStorage, Message, MessageType, Peer,
+    RawNode, ReadOnlyOption, Snapshot, SnapshotMetadata,
 };
 
 use crate::persist;
@@ -129,8 +129,11 @@ fn handle_ready(node: &mut RawNode<MemoryStorage>) {
     while node.has_ready() {
         let ready = node.ready();
         persist(node, &ready);
-        // This application rejects configuration changes, because the simulated peers could commit
-        // impossible ones.
+        for entry in ready.committed_entries.iter().filter(|e| e.entry_type.is_conf_change()) {
+            // The simulated peers could commit malformed and impossible changes.
+            let change = entry.decode_conf_change().ok().flatten();
+            let _ = node.apply_conf_change(&change.unwrap_or(ConfChange::default().to_v2()));
+        }
         node.advance(ready);
     }
 }

@@ -14,7 +14,16 @@ struct Member {
 
 impl Member {
     fn new(id: u64) -> Self {
-        let node = RawNode::new(Config::new(id), MemoryStorage::new()).expect("a valid config");
+        Self::with_config(Config::new(id))
+    }
+
+    /// Returns a member that refuses a snapshot that does not list it, as in etcd.
+    fn strict(id: u64) -> Self {
+        Self::with_config(Config { app_manages_snapshots: true, ..Config::new(id) })
+    }
+
+    fn with_config(config: Config) -> Self {
+        let node = RawNode::new(config, MemoryStorage::new()).expect("a valid config");
         Self { node, conf_state: ConfState::default() }
     }
 
@@ -85,7 +94,7 @@ fn report(leader: &mut Member, message: &mut Message) {
 /// Returns a leader, and a learner that has refused its snapshot.
 fn stuck_learner() -> (Member, Member) {
     let mut leader = Member::leader();
-    let mut joiner = Member::new(2);
+    let mut joiner = Member::strict(2);
     leader.propose(ConfChangeType::AddLearnerNode, 2);
     exchange(&mut leader, &mut joiner, report);
     assert_eq!(leader.node.members_needing_newer_snapshot(), [2]);
@@ -125,11 +134,46 @@ fn a_decoded_joint_change_takes_effect() {
     assert_eq!(leader.conf_state.voters_outgoing, [1]);
 }
 
+/// The leader can commit nothing without the new voter, so it may never take another snapshot.
+#[test]
+fn a_new_member_catches_up_with_a_snapshot_from_before_it_was_added() {
+    for change_type in [ConfChangeType::AddNode, ConfChangeType::AddLearnerNode] {
+        let mut leader = Member::leader();
+        let mut joiner = Member::new(2);
+        leader.propose(change_type, 2);
+        leader.handle_ready();
+        leader.node.propose("x".into()).expect("it leads");
+        exchange(&mut leader, &mut joiner, report);
+        assert_eq!(joiner.node.basic_status().applied, *leader.node.log_indexes().end());
+        assert_eq!(joiner.conf_state, leader.conf_state);
+        assert_eq!(joiner.node.refused_snapshots(), 0);
+        assert!(leader.node.members_needing_newer_snapshot().is_empty());
+    }
+}
+
+#[test]
+fn a_reported_snapshot_needs_no_acknowledgement() {
+    let mut leader = Member::leader();
+    let mut joiner = Member::new(2);
+    leader.propose(ConfChangeType::AddNode, 2);
+    let is_snapshot = |message: &Message| message.msg_type == MessageType::Snap;
+    let probe = leader.handle_ready().pop().expect("a probe");
+    joiner.node.step(probe).expect("an append");
+    leader.node.step(joiner.handle_ready().pop().expect("a rejection")).expect("correct");
+    let snapshot = leader.handle_ready().into_iter().find(is_snapshot).expect("a snapshot");
+    joiner.node.step(snapshot).expect("a snapshot");
+    assert_eq!(joiner.handle_ready().len(), 1, "this acknowledgement is lost");
+
+    leader.node.report_snapshot(2, SnapshotStatus::Finish);
+    exchange(&mut leader, &mut joiner, |_, _| panic!("a second snapshot"));
+    assert_eq!(joiner.node.basic_status().applied, leader.node.basic_status().applied);
+}
+
 #[test]
 fn both_sides_report_a_refused_snapshot_until_there_is_a_newer_one() {
     for change_type in [ConfChangeType::AddNode, ConfChangeType::AddLearnerNode] {
         let mut leader = Member::leader();
-        let mut joiner = Member::new(2);
+        let mut joiner = Member::strict(2);
         leader.propose(change_type, 2);
         exchange(&mut leader, &mut joiner, report);
         assert_eq!(leader.node.members_needing_newer_snapshot(), [2]);
@@ -149,7 +193,7 @@ fn both_sides_report_a_refused_snapshot_until_there_is_a_newer_one() {
 #[test]
 fn a_newer_snapshot_is_sent_only_after_the_refused_one_is_reported() {
     let mut leader = Member::leader();
-    let mut joiner = Member::new(2);
+    let mut joiner = Member::strict(2);
     leader.propose(ConfChangeType::AddNode, 2);
     exchange(&mut leader, &mut joiner, |_, _| {});
     leader.compact();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use raft::confchange::{Changer, ConfChangeError};
+use raft::confchange::Changer;
 use raft::quorum::VoteResult;
 use raft::tracker::ProgressTracker;
 use raft::{
@@ -42,8 +42,6 @@ struct Coverage {
     /// Those of `reads` that rely on a lease.
     lease_reads: usize,
     transfers: usize,
-    /// Configuration changes that were superseded by a snapshot.
-    superseded: usize,
     /// Clusters that can make no progress, for a reason that `check_liveness` explains.
     stuck: usize,
 }
@@ -396,10 +394,6 @@ impl Sim {
     fn apply(&mut self, id: u64, entries: &[Entry]) {
         for entry in entries {
             let member = self.member(id);
-            if member.is_async && entry.index <= member.applied {
-                // a snapshot was installed while these were waiting to be applied
-                continue;
-            }
             assert_eq!(entry.index, member.applied + 1, "{id} applies out of order");
             member.applied = entry.index;
             member.digest = digest(member.digest, entry);
@@ -419,16 +413,8 @@ impl Sim {
                     ConfChangeV2::decode(entry.data.clone()).expect("as proposed")
                 }
             };
-            let is_async = self.member(id).is_async;
             let node = self.node(id).expect("it is up");
-            let conf_state = match node.apply_conf_change(&change) {
-                Ok(conf_state) => conf_state,
-                Err(ConfChangeError::Superseded) if is_async => {
-                    self.coverage.superseded += 1;
-                    continue;
-                }
-                Err(error) => panic!("a change that was possible when proposed: {error}"),
-            };
+            let conf_state = node.apply_conf_change(&change).expect("possible when proposed");
             self.coverage.conf_changes += 1;
             self.coverage.joint += usize::from(!conf_state.voters_outgoing.is_empty());
             self.member(id).conf_state = conf_state;

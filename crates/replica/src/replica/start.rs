@@ -160,6 +160,13 @@ pub enum BootError {
     },
 }
 
+impl Options {
+    /// The limit on the entries in flight to one follower.
+    pub(super) fn inflight_bytes_max(&self) -> Option<u64> {
+        self.log_bytes.map(|bytes| MESSAGE_BYTES_MAX.max(bytes as u64))
+    }
+}
+
 impl Replica {
     /// Creates a replica. Its first effects are returned by [`Replica::flush`].
     ///
@@ -263,13 +270,12 @@ fn raft_config(options: &Options, applied: u64) -> Config {
         election_tick: options.election_ticks,
         applied,
         async_storage_writes: true,
+        app_manages_snapshots: true,
         max_size_per_msg: MESSAGE_BYTES_MAX,
         max_committed_size_per_ready: COMMITTED_BYTES_MAX,
         max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
         max_inflight_msgs: options.inflight_messages_max,
-        max_inflight_bytes: options
-            .log_bytes
-            .map_or(0, |bytes| MESSAGE_BYTES_MAX.max(bytes as u64)),
+        max_inflight_bytes: options.inflight_bytes_max().unwrap_or(0),
         check_quorum: true,
         pre_vote: options.pre_vote,
         seed: options.seed,

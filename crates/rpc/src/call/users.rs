@@ -34,7 +34,7 @@ const CACHE_TTL: Duration = Duration::from_millis(500);
 /// The longest time for which the user of a signed token is cached.
 const SIGNED_CACHE_TTL_MAX: Duration = Duration::from_secs(60);
 /// The memory limit, in bytes, for the credentials of all in-flight RPCs.
-const CREDENTIALS_BYTES_MAX: usize = 64 << 20;
+pub(crate) const CREDENTIALS_BYTES_MAX: usize = 64 << 20;
 
 /// Why the user of a call is not known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

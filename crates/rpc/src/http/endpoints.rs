@@ -1,15 +1,17 @@
-//! Serves the HTTP endpoints (version, health, metrics, hot spots, settings and self-healing) and
-//! routes to the JSON gateway, depending on the port.
+//! Serves the HTTP endpoints (version, health, metrics, profiles, hot spots, settings and
+//! self-healing) and routes to the JSON gateway, depending on the port.
 //!
 //! HTTP/1 requests come from hyper, HTTP/2 requests from the connection's own engine
 //! (`http::streams`).
 
 mod access;
 mod admin;
+mod backup;
 mod body;
 mod busy;
 mod checks;
 mod io;
+mod pprof;
 mod route;
 mod scrape;
 mod self_heal;
@@ -81,6 +83,8 @@ struct Shared {
     gateway: Gateway,
     activity: Arc<Activity>,
     watch: SyncSender<WatchInput>,
+    /// The limit on keep-alives and other requests that wait for the leader.
+    leader_requests_max: usize,
     /// Held while the report of `/debug/busy` is made.
     busy_report_lock: tokio::sync::Mutex<()>,
 }
@@ -98,6 +102,7 @@ impl HttpEndpoints {
             limits,
             activity: Arc::clone(&link.activity),
             watch: link.watch.clone(),
+            leader_requests_max: link.leader.max_capacity(),
             busy_report_lock: tokio::sync::Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
@@ -265,8 +270,16 @@ impl Shared {
                 return admin::read(self, request, &remote, async { self_heal::handle(self) })
                     .await;
             }
+            ClientEndpoint::Backup => return backup::handle(self, request, remote).await,
             ClientEndpoint::Standby => return standby::handle(self, request, remote).await,
             ClientEndpoint::Metrics => return scrape::handle(self, request.headers()).await,
+            ClientEndpoint::Profile | ClientEndpoint::ProfileIndex
+                if !self.state.debug_endpoints.serves_profiles =>
+            {
+                return error(StatusCode::NOT_FOUND, "404 page not found");
+            }
+            ClientEndpoint::Profile => return pprof::profile(query).await,
+            ClientEndpoint::ProfileIndex => return pprof::index(request.uri().path()),
             _ if request.method() != Method::GET => return method_not_allowed("GET"),
             ClientEndpoint::Version => return self.version(),
             ClientEndpoint::Vars => return vars::handle(&self.state),
@@ -349,10 +362,13 @@ fn requirement_of(endpoint: ClientEndpoint, method: &Method) -> Requirement {
         | ClientEndpoint::ReadyNonLearner => Requirement::Service,
         ClientEndpoint::Settings
         | ClientEndpoint::SelfHeal
+        | ClientEndpoint::Backup
         | ClientEndpoint::Standby
         | ClientEndpoint::Metrics
         | ClientEndpoint::Version
         | ClientEndpoint::Vars
+        | ClientEndpoint::Profile
+        | ClientEndpoint::ProfileIndex
         | ClientEndpoint::Health
         | ClientEndpoint::Live
         | ClientEndpoint::LiveSerializableRead => Requirement::Nothing,

@@ -1,4 +1,4 @@
-//! The options of `/debug/busy` and `/debug/settings`.
+//! The options of the endpoints under `/debug`.
 
 use std::sync::mpsc::SyncSender;
 
@@ -11,6 +11,7 @@ use crate::SettingsCall;
 pub struct DebugEndpoints {
     pub(crate) is_disabled: bool,
     pub(crate) allows_tls_path_changes: bool,
+    pub(crate) serves_profiles: bool,
     pub(crate) settings: Option<SyncSender<SettingsCall>>,
 }
 
@@ -27,6 +28,13 @@ impl DebugEndpoints {
     #[must_use]
     pub fn allowing_tls_path_changes(self, is_allowed: bool) -> Self {
         Self { allows_tls_path_changes: is_allowed, ..self }
+    }
+
+    /// `--enable-pprof`: with `true`, any client may take a CPU profile of the whole process at
+    /// `/debug/pprof/profile`. The first profile replaces the process's handler of SIGPROF.
+    #[must_use]
+    pub fn serving_profiles(self, is_enabled: bool) -> Self {
+        Self { serves_profiles: is_enabled, ..self }
     }
 
     /// Passes the requests that arrive at `/debug/settings` to this queue. The application handles

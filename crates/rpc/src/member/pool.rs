@@ -17,6 +17,10 @@ pub(crate) struct Reservation {
 }
 
 impl Pool {
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
     /// Reserves `bytes`, unless all reservations together would then exceed `max_bytes`.
     pub(crate) fn reserve(&self, bytes: usize, max_bytes: usize) -> Option<Reservation> {
         let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= max_bytes);

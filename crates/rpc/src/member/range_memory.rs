@@ -94,6 +94,16 @@ impl RangeMemory {
         self.bytes
     }
 
+    /// The name, the used bytes and the limit of each budget, for metrics.
+    pub(crate) fn budgets(&self) -> [(&'static str, usize, usize); 3] {
+        [
+            ("large_ranges", &self.main_budget, self.bytes),
+            ("range_pages", &self.spare_budget, self.bytes / SPARE_BUDGET_DIVISOR),
+            ("range_streams", &self.stream_budget, self.bytes / STREAM_BUDGET_DIVISOR),
+        ]
+        .map(|(name, budget, limit)| (name, limit - budget.available_permits(), limit))
+    }
+
     /// Checks that a response of this size can ever fit.
     pub(crate) fn check(&self, bytes: usize) -> Result<(), Status> {
         let max_bytes = self.bytes.saturating_mul(2);

@@ -67,6 +67,20 @@ pub(crate) struct SharedLoad {
     pub(crate) leader_requests: Arc<()>,
 }
 
+impl SharedLoad {
+    /// The sum of the last reports.
+    pub(crate) fn total(&self) -> Usage {
+        let mut reactors = OtherReactors::default();
+        self.entries.lock().iter().for_each(|entry| reactors.add(&entry.usage));
+        reactors.total
+    }
+
+    /// The open requests to the leader, of all reactors.
+    pub(crate) fn leader_requests_in_flight(&self) -> usize {
+        Arc::strong_count(&self.leader_requests) - 1
+    }
+}
+
 #[derive(Debug)]
 struct Entry {
     usage: Usage,

@@ -12,6 +12,7 @@ use standby::RequestFilter;
 use tokio::sync::{Notify, watch};
 
 use crate::member::authenticator::TokenOwner;
+use crate::member::backup_reports::BackupReports;
 use crate::member::pool::Pool;
 use crate::member::shared_load::SharedLoad;
 use crate::{DebugEndpoints, Login, PeerReleases, RangeMemory, Standby};
@@ -81,6 +82,8 @@ pub struct State {
     pub login: Login,
     /// The options of `/debug/busy` and `/debug/settings`.
     pub debug_endpoints: DebugEndpoints,
+    /// What backup processes have posted to `/debug/backup`.
+    pub(crate) backup_reports: BackupReports,
     /// The memory for the responses of large ranges; `None` without a memory limit.
     pub range_memory: Option<RangeMemory>,
     /// The bytes of applied values that are not in the database's file yet.
@@ -131,6 +134,7 @@ impl State {
             auth_version: AtomicU64::new(0),
             login: Login::default(),
             debug_endpoints: DebugEndpoints::default(),
+            backup_reports: BackupReports::default(),
             range_memory: None,
             unwritten_bytes: AtomicUsize::new(0),
             apply_nanos: AtomicU64::new(0),

@@ -71,7 +71,8 @@ impl FeatureGates {
     }
 
     /// Like [`FeatureGates::list`], followed by the enabled gates that etcd does not have.
-    pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
+    #[doc(hidden)]
+    pub fn reported(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
         let non_etcd = if self.auto_promote_learners {
             Some((AUTO_PROMOTE_LEARNERS, "ALPHA", true))
         } else {

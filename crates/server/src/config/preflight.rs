@@ -1,7 +1,8 @@
 //! Startup checks that can run without starting a member.
 
 use cluster::{InitialCluster, InitialError, Names};
-use platform::OsDisk;
+use platform::fs::{self, Writable};
+use platform::{Disk as _, OsDisk};
 use settings::ExtraSettings;
 
 use super::options;
@@ -10,15 +11,14 @@ use super::version_pin::VersionPin;
 use crate::{Config, LaunchError, LaunchOptions};
 
 impl Config {
-    /// Runs the startup checks that write no file and open no socket: certificates, token keys, and
-    /// the initial cluster if the member has no WAL yet. Logs the same warnings as startup, and
-    /// returns all errors that would prevent it.
+    /// Runs the startup checks that write no file and open no socket: certificates, token keys,
+    /// the permissions of the data and the access log, and the initial cluster if the member has no
+    /// WAL yet. Logs the same warnings as startup, and returns all errors that would prevent it.
     #[must_use]
     pub fn preflight(&self, options: &LaunchOptions) -> Vec<LaunchError> {
         let config = self.clone().with_defaults().without_auto_tls();
-        let is_first_start = wal::exists(&OsDisk, &config.wal_dir()).is_ok_and(|exists| !exists);
         let uses_initial_cluster =
-            is_first_start && config.discovery.is_none() && !options.extra_settings.join();
+            config.is_first_start() && config.discovery.is_none() && !options.extra_settings.join();
         let errors = [
             VersionPin::read(&options.extra_settings).err().map(LaunchError::Unsupported),
             config.check_join(&options.extra_settings).err(),
@@ -26,6 +26,8 @@ impl Config {
             Self::check_standby(&options.extra_settings).err(),
             self.check_tls_enforcement().and_then(|()| Security::load(&config)).err(),
             options::auth_settings(&config).err(),
+            config.check_nesting().and_then(|()| config.check_data_writable()).err(),
+            config.access_log.as_ref().and_then(|file| file.check().err()),
             if uses_initial_cluster {
                 config.check_initial_cluster().err().map(Into::into)
             } else {
@@ -33,6 +35,36 @@ impl Config {
             },
         ];
         errors.into_iter().flatten().collect()
+    }
+
+    /// Whether the member is known to have no WAL.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_first_start(&self) -> bool {
+        self.files().has_wal().is_ok_and(|exists| !exists)
+    }
+
+    /// Rejects a data directory that is a part of another one.
+    pub(crate) fn check_nesting(&self) -> Result<(), LaunchError> {
+        match self.files().enclosing() {
+            Some(outer) => Err(LaunchError::NestedDataDir { dir: self.data_dir(), outer }),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the directories, the database and the last segment of the WAL.
+    fn check_data_writable(&self) -> Result<(), LaunchError> {
+        let files = self.files();
+        let dirs = [self.data_dir(), files.snap_dir(), self.wal_dir()];
+        let mut paths = Vec::from(dirs.map(|dir| (dir, Writable::Directory)));
+        paths.push((files.database_path(), Writable::FileAndParents));
+        let names = OsDisk.list(&files.wal_dir).unwrap_or_default();
+        let last_segment = names.into_iter().filter(|name| name.ends_with(".wal")).max();
+        paths.extend(last_segment.map(|name| (files.wal_dir.join(name), Writable::File)));
+        paths.iter().try_for_each(|(path, kind)| {
+            fs::check_writable(path, *kind)
+                .map_err(|source| LaunchError::data_dir("open", path, source))
+        })
     }
 
     /// Rejects `--join` without self-healing, which carries it out.
@@ -59,7 +91,9 @@ impl Config {
             self.listen_client_urls.retain(|url| !url.is_secure());
             self.listen_client_http_urls.retain(|url| !url.is_secure());
             self.listen_metrics_urls.retain(|url| !url.is_secure());
-            self.client_tls = tls::Options::default();
+            let configured = std::mem::take(&mut self.client_tls);
+            // The files for peers and tokens may be among these pipes.
+            self.client_tls.share_pipes_with(&configured);
         }
         if self.peer_auto_tls && !self.peer_security.has_cert() {
             self.peer_auto_tls = false;

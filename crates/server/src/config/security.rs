@@ -28,11 +28,7 @@ impl Security {
     /// certificates that expire soon.
     pub(crate) fn load(config: &Config) -> Result<Self, LaunchError> {
         config.check_tls_enforcement()?;
-        let tls_error = |error: tls::Error| LaunchError::Tls(error.to_string());
-        let peers = peer_options(config)?;
-        check_peer_urls(config, &peers)?;
-        let peers =
-            Tls::new(&peers).map_err(tls_error)?.connecting_from(local_address::choose(config));
+        let peers = peer_tls(config)?;
         let clients = client_options(config)?;
         check_client_urls(config, &clients)?;
         let urls = [
@@ -69,6 +65,17 @@ impl Security {
         self.peers.replace(&new.peers);
         Ok(())
     }
+}
+
+fn tls_error(error: tls::Error) -> LaunchError {
+    LaunchError::Tls(error.to_string())
+}
+
+/// Reads the certificates for peers, or creates them.
+pub(crate) fn peer_tls(config: &Config) -> Result<Tls, LaunchError> {
+    let options = peer_options(config)?;
+    check_peer_urls(config, &options)?;
+    Ok(Tls::new(&options).map_err(tls_error)?.connecting_from(local_address::choose(config)))
 }
 
 fn peer_options(config: &Config) -> Result<Options, LaunchError> {

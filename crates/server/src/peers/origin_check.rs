@@ -63,12 +63,26 @@ impl OriginCheck {
                 "local-member-data" = describe(local),
                 "remote-peer-id" = hex(from),
                 "remote-peer-data" = describe(remote),
-                advice = "all members must be restored from the same snapshot or backup revision, with the same flags. Stop the one whose data is wrong, move its data directory away, and restore it like the others. If it has served, remove it and add it again instead",
+                advice = advice(local, remote, from),
                 "rejected a member that began with different data"
             );
         }
         false
     }
+}
+
+/// Says which member to restore, as far as the two origins show it.
+fn advice(local: Origin, remote: Origin, remote_id: u64) -> String {
+    let not_restored = if local == Origin::EMPTY {
+        "this member".to_owned()
+    } else if remote == Origin::EMPTY {
+        format!("the member {}", hex(remote_id))
+    } else {
+        return "all members must be restored from the same snapshot or backup revision, with the same flags. Stop the one whose data is wrong, move its data directory away, and restore it like the others. If it has served, remove it and add it again instead".to_owned();
+    };
+    format!(
+        "{not_restored} is not restored, and must be restored: stop it, move its data directory away, and restore it from the same snapshot as the others, with the same flags and the same etcdutl. If the cluster was not meant to be restored, remove the restored member and add it again instead"
+    )
 }
 
 fn describe(data: Origin) -> String {

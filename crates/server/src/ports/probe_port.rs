@@ -82,7 +82,7 @@ fn read_path(mut stream: impl Read) -> io::Result<String> {
     let mut bytes = [0; REQUEST_BYTES_MAX];
     let mut len = 0;
     loop {
-        let read = stream.read(&mut bytes[len..])?;
+        let read = platform::fs::retry_interrupted(|| stream.read(&mut bytes[len..]))?;
         len += read;
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut request = httparse::Request::new(&mut headers);

@@ -227,6 +227,7 @@ impl<C: Clock> Consensus<C> {
                 self.publish_stall();
                 self.publish_connections();
                 self.link_prober.publish(&self.replica);
+                observer.on_tick(&self.replica);
                 self.promote_learner();
                 if self.should_advance_ticks && now < advance_until {
                     self.advance_ticks(&mut effects);

@@ -8,7 +8,7 @@ use client::maintenance::{AlarmMember, AlarmType};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::overview::Overview;
+use super::overview::{OverviewReceiver, await_fresh, latest};
 use crate::error::{Code, Error, Result};
 use crate::store::Store;
 use crate::wire::Id;
@@ -24,6 +24,11 @@ pub(crate) struct CompactRequest {
 #[derive(Debug, Deserialize)]
 pub(crate) struct MemberRequest {
     member: Id,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct DisarmRequest {
+    members: Vec<Id>,
 }
 
 pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Value> {
@@ -43,9 +48,10 @@ pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Va
 
 pub(crate) async fn defragment(
     store: &Store,
-    overview: &Overview,
+    overviews: &OverviewReceiver,
     request: MemberRequest,
 ) -> Result<Value> {
+    let overview = latest(overviews).await?;
     let member = overview.members.iter().find(|member| member.id == request.member);
     let member =
         member.ok_or_else(|| Code::NotFound.with_message("The cluster has no such member."))?;
@@ -58,12 +64,16 @@ pub(crate) async fn defragment(
         .defragment(&status.endpoint)
         .await
         .map_err(Error::from_admin_error)?;
+    // The user chooses the next member by the sizes in the overview.
+    await_fresh(overviews).await;
     Ok(json!({}))
 }
 
 /// Leaves the alarm `CORRUPT` alone: disarming it lets a corrupted member serve its data again.
-pub(crate) async fn disarm(store: &Store, request: MemberRequest) -> Result<Value> {
-    let alarm = AlarmMember { member_id: request.member.0, alarm: AlarmType::Nospace.into() };
-    store.client.alarm_disarm(alarm).await.map_err(Error::from_admin_error)?;
+pub(crate) async fn disarm(store: &Store, request: DisarmRequest) -> Result<Value> {
+    for Id(member_id) in request.members {
+        let alarm = AlarmMember { member_id, alarm: AlarmType::Nospace.into() };
+        store.client.alarm_disarm(alarm).await.map_err(Error::from_admin_error)?;
+    }
     Ok(json!({}))
 }

@@ -1,6 +1,5 @@
 //! The state of the cluster at the last sample, as the web UI receives it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +21,16 @@ pub(crate) async fn latest(overviews: &OverviewReceiver) -> Result<Arc<Overview>
     overview.ok_or_else(Error::timed_out)
 }
 
+/// Waits for an overview whose sample begins after this call. The next one may have begun already.
+pub(super) async fn await_fresh(overviews: &OverviewReceiver) {
+    let mut overviews = overviews.clone();
+    overviews.mark_unchanged();
+    for _ in 0..2 {
+        // This fails only while the server stops.
+        let _ = overviews.changed().await;
+    }
+}
+
 #[derive(Debug, Serialize)]
 pub(crate) struct Overview {
     pub(super) cluster_id: Option<Id>,
@@ -31,21 +40,7 @@ pub(crate) struct Overview {
     pub(crate) error: Option<String>,
     pub(super) members: Vec<Member>,
     pub(super) alarms: Vec<Alarm>,
-    /// Why NOSPACE is raised, for each member that has it.
-    pub(super) no_space: Vec<String>,
     pub(super) database: Option<Database>,
-}
-
-impl Overview {
-    /// The kinds of the active alarms.
-    pub(crate) fn alarm_kinds(&self) -> BTreeSet<&str> {
-        self.alarms.iter().map(|alarm| alarm.alarm.as_str()).collect()
-    }
-
-    /// The number of members without a status.
-    pub(crate) fn unreachable(&self) -> usize {
-        self.members.iter().filter(|member| member.status.is_none()).count()
-    }
 }
 
 #[derive(Debug, Serialize)]
@@ -55,6 +50,8 @@ pub(super) struct Member {
     pub(super) learner: bool,
     pub(super) peer_urls: Vec<String>,
     pub(super) client_urls: Vec<String>,
+    /// A member that responds may still give no status, for lack of a login.
+    pub(super) responds: bool,
     pub(super) error: Option<String>,
     pub(super) status: Option<Status>,
 }
@@ -123,14 +120,14 @@ impl Alarm {
     /// Reads an error of a status, such as `memberID:12 alarm:NOSPACE`. The `Alarm` RPC is not
     /// used, because even a listing appends an entry to the Raft log.
     fn parse(error: &str) -> Option<Self> {
-        let field = |name| Some(error.split_once(name)?.1.split_whitespace().next()?.to_owned());
-        let member = field("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);
-        Some(Self { member: Id(member), alarm: field("alarm:")? })
+        let (kind, member) = doctor::parse_alarm(error)?;
+        Some(Self { member: Id(member), alarm: kind.to_owned() })
     }
 }
 
 #[derive(Debug, Serialize)]
 pub(super) struct Database {
+    pub(super) member: Id,
     pub(super) size: i64,
     pub(super) in_use: i64,
     pub(super) quota: Option<i64>,

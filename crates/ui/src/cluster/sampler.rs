@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::Client;
 use client::maintenance::StatusResponse;
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
@@ -21,6 +21,8 @@ use calls::InFlightRpcs;
 
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// etcd's default quota. It ranks the members that do not report theirs.
+const DEFAULT_QUOTA: i64 = 2 << 30;
 
 /// Publishes an overview every two seconds, until the future is dropped. `timeout` is the client's
 /// RPC timeout.
@@ -34,7 +36,7 @@ pub(crate) async fn sample(
         status_rpcs: InFlightRpcs::new(timeout),
         members: Vec::new(),
         endpoints: BTreeMap::new(),
-        size_history: SizeHistory::default(),
+        size_histories: BTreeMap::new(),
     };
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -44,8 +46,14 @@ pub(crate) async fn sample(
     }
 }
 
-/// The response or the error of each endpoint.
-type Statuses = BTreeMap<String, Result<Status, Error>>;
+/// The response or the failure of each endpoint.
+type Statuses = BTreeMap<String, Result<Status, Failure>>;
+
+/// Why an endpoint has given no status.
+struct Failure {
+    responds: bool,
+    message: String,
+}
 
 struct Sampler {
     client: Client,
@@ -55,7 +63,7 @@ struct Sampler {
     /// The endpoint at which each member last responded. Behind a tunnel, it is not the one that
     /// the member advertises.
     endpoints: BTreeMap<Id, String>,
-    size_history: SizeHistory,
+    size_histories: BTreeMap<Id, SizeHistory>,
 }
 
 impl Sampler {
@@ -77,11 +85,8 @@ impl Sampler {
         new_endpoints.retain(|endpoint| !responses.contains_key(endpoint));
         responses.extend(self.fetch_statuses(new_endpoints).await);
         self.status_rpcs.retain(|endpoint| responses.contains_key(endpoint));
-        let mut overview = self.summarize(&responses);
-        if overview.alarm_kinds().contains("NOSPACE") {
-            overview.no_space = doctor::no_space_causes(&timed_client).await;
-        }
-        overview
+        self.size_histories.retain(|id, _| self.endpoints.contains_key(id));
+        self.summarize(&responses)
     }
 
     fn endpoint(&self, member: &client::cluster::Member) -> Option<String> {
@@ -95,16 +100,39 @@ impl Sampler {
             let url = endpoint.clone();
             self.status_rpcs.start(endpoint, async move { Box::pin(client.status(&url)).await });
         }
-        let mut responses = Statuses::new();
-        for (endpoint, outcome) in self.status_rpcs.wait(&endpoints).await {
+        let outcomes = self.status_rpcs.wait(&endpoints).await;
+        let client = &self.client;
+        let statuses = outcomes.into_iter().map(|(endpoint, outcome)| async move {
             let status = match outcome {
                 Some((Ok(response), latency)) => Ok(Status::new(&endpoint, response, latency)),
-                Some((Err(error), _)) => Err(Error::from(error)),
-                None => Err(Error::timed_out()),
+                Some((Err(error), _)) => Err(explain(client, &endpoint, error.into()).await),
+                None => Err(explain(client, &endpoint, Error::timed_out()).await),
             };
-            responses.insert(endpoint, status);
+            (endpoint, status)
+        });
+        join_all(statuses).await.into_iter().collect()
+    }
+
+    /// Records the sizes of all databases, and describes the one that is closest to its quota.
+    fn fullest_database(&mut self, members: &[Member]) -> Option<Database> {
+        let statuses = || members.iter().filter_map(|member| member.status.as_ref());
+        let time = Timestamp::now().as_second();
+        for status in statuses() {
+            let sample = Sample { time, size: status.db_size, in_use: status.db_size_in_use };
+            self.size_histories.entry(status.member_id).or_default().add(sample);
         }
-        responses
+        let share =
+            |status: &Status| status.db_size as f64 / status.quota.unwrap_or(DEFAULT_QUOTA) as f64;
+        let fullest = statuses().max_by(|a, b| share(a).total_cmp(&share(b)))?;
+        let history = self.size_histories.get(&fullest.member_id)?;
+        Some(Database {
+            member: fullest.member_id,
+            size: fullest.db_size,
+            in_use: fullest.db_size_in_use,
+            quota: fullest.quota,
+            samples: history.samples(),
+            forecast: history.forecast(fullest.quota),
+        })
     }
 
     fn summarize(&mut self, responses: &Statuses) -> Overview {
@@ -114,42 +142,24 @@ impl Sampler {
         let followers = statuses().filter(|status| status.leader_id.is_some());
         let leader =
             followers.max_by_key(|status| status.raft_term).and_then(|status| status.leader_id);
-        let error = match (
-            statuses().next(),
-            responses.values().find_map(|result| result.as_ref().err()),
-        ) {
+        let failures = responses.values().filter_map(|result| result.as_ref().err());
+        let error = match (statuses().next(), failures.min_by_key(|failure| !failure.responds)) {
             (Some(_), _) if leader.is_some() => None,
             (Some(_), _) => Some(
                 "The cluster has no leader. Check that a majority of its members is running."
                     .to_owned(),
             ),
-            (None, Some(error)) => Some(error.message.clone()),
+            (None, Some(failure)) if failure.responds => Some(failure.message.clone()),
+            (None, Some(failure)) => Some(format!("No member responds. {}", failure.message)),
             (None, None) => Some("The cluster does not list its members.".to_owned()),
         };
         let alarms: BTreeSet<Alarm> =
             statuses().flat_map(|status| &status.alarms).cloned().collect();
-        let database = statuses().max_by_key(|status| status.db_size).map(|largest| {
-            let size = largest.db_size;
-            let in_use = largest.db_size_in_use;
-            let quota = largest.quota;
-            self.size_history.add(Sample { time: Timestamp::now().as_second(), size, in_use });
-            let samples = self.size_history.samples();
-            let forecast = self.size_history.forecast(quota);
-            Database { size, in_use, quota, samples, forecast }
-        });
+        let database = self.fullest_database(&members);
         let cluster_id = statuses().next().map(|status| status.cluster_id);
         let revision = statuses().map(|status| status.revision).max();
         let alarms = alarms.into_iter().collect();
-        Overview {
-            cluster_id,
-            leader,
-            revision,
-            error,
-            members,
-            alarms,
-            no_space: Vec::new(),
-            database,
-        }
+        Overview { cluster_id, leader, revision, error, members, alarms, database }
     }
 
     fn member(&self, member: &client::cluster::Member, responses: &Statuses) -> Member {
@@ -159,10 +169,7 @@ impl Sampler {
         let status = match response {
             Some((_, Ok(status))) if status.member_id == id => Ok(status.clone()),
             Some((endpoint, Ok(_))) => Err(format!("Another member answers at {endpoint}.")),
-            Some((endpoint, Err(error))) if error.code == Code::Unavailable => {
-                Err(format!("The member does not answer at {endpoint}."))
-            }
-            Some((_, Err(error))) => Err(error.message.clone()),
+            Some((_, Err(failure))) => Err(failure.message.clone()),
             None if member.client_urls.is_empty() => Err("The member has not started yet.".to_owned()),
             None => Err("The member advertises no URL of the kind of the page's endpoints. If those all have TLS, no login is sent without it.".to_owned()),
         };
@@ -172,8 +179,26 @@ impl Sampler {
             learner: member.is_learner,
             peer_urls: member.peer_urls.clone(),
             client_urls: member.client_urls.clone(),
+            responds: status.is_ok()
+                || matches!(response, Some((_, Err(failure))) if failure.responds),
             error: status.as_ref().err().cloned(),
             status: status.ok(),
         }
     }
+}
+
+/// Finds out whether a member without a status is alive. A status also times out while the client
+/// tries to log in again without a quorum, but `/version` needs no login.
+async fn explain(client: &Client, endpoint: &str, error: Error) -> Failure {
+    if error.code != Code::Unavailable {
+        return Failure { responds: true, message: error.message };
+    }
+    let responds = client.with_timeout(INTERVAL).http(endpoint, "/version", None).await.is_ok();
+    let message = match responds {
+        true => format!(
+            "The member at {endpoint} runs, but gives no status in time. If the login has expired, a new one needs a quorum."
+        ),
+        false => format!("The member does not answer at {endpoint}."),
+    };
+    Failure { responds, message }
 }

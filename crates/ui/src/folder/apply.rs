@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::plan::{Counts, OnConflict, Operation, Plan};
 use super::transaction::{Commit, commit};
-use super::walk::{Batch, BatchIterator};
+use super::walk::{Batch, BatchIterator, exceeds_limit};
 use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::Error;
 use crate::reply::Sink;
@@ -29,6 +29,8 @@ enum StopReason {
     Changed(Vec<Bytes>),
     /// Keys of the source or the target were deleted since the preview.
     Deleted,
+    /// These keys were written into the source after their part of it was done.
+    LeftBehind(Vec<Bytes>),
     Cancelled,
     Failed(Error),
 }
@@ -73,7 +75,7 @@ impl Job {
         (self.report)(&format!("{}: {message}", self.plan.describe()));
         let (state, changed_keys) = match result {
             Ok(()) => ("done", Vec::new()),
-            Err(StopReason::Changed(changed_keys)) => ("conflict", changed_keys),
+            Err(StopReason::Changed(keys) | StopReason::LeftBehind(keys)) => ("conflict", keys),
             Err(StopReason::UnresolvedConflicts | StopReason::Deleted) => ("conflict", Vec::new()),
             Err(StopReason::Cancelled) => ("cancelled", Vec::new()),
             Err(StopReason::Failed(_)) => ("failed", Vec::new()),
@@ -129,6 +131,12 @@ impl Job {
                     job_progress.revision = revision.or(job_progress.revision)
                 }
                 Ok(Commit::Changed(changed_keys)) => return Err(StopReason::Changed(changed_keys)),
+                Err(error)
+                    if key_count > 1 && exceeds_limit(&error) && !error.may_have_taken_effect() =>
+                {
+                    batches.shrink(batch);
+                    continue;
+                }
                 Err(error) => {
                     job_progress.indeterminate_keys =
                         if error.may_have_taken_effect() { key_count } else { 0 };
@@ -141,11 +149,23 @@ impl Job {
             job_progress.last_key = batch.items.last().map(|item| item.source.key.clone());
             progress.update(job_progress.processed_keys);
         }
-        if job_progress.processed_keys == total || plan.operation == Operation::Delete {
-            Ok(())
-        } else {
-            Err(StopReason::Deleted)
+        if job_progress.processed_keys != total && plan.operation != Operation::Delete {
+            return Err(StopReason::Deleted);
         }
+        if matches!(plan.operation, Operation::Rename | Operation::Delete) {
+            self.check_nothing_is_left(store).await?;
+        }
+        Ok(())
+    }
+
+    /// Each transaction guards only its own part of the source, and only until it commits.
+    async fn check_nothing_is_left(&self, store: &Store) -> Result<(), StopReason> {
+        let get = store.client.get(self.plan.source.clone()).prefix().keys_only();
+        let limit = i64::try_from(LISTED_KEYS_MAX).unwrap_or(i64::MAX);
+        let written = get.min_mod_revision(self.plan.revision + 1).limit(limit).await;
+        let left: Vec<Bytes> =
+            written.map_err(Error::from)?.kvs.into_iter().map(|kv| kv.key).collect();
+        if left.is_empty() { Ok(()) } else { Err(StopReason::LeftBehind(left)) }
     }
 
     /// The next batch, unless it has changed since the preview or the job is cancelled.
@@ -190,6 +210,10 @@ impl Job {
             Some(StopReason::Deleted) => {
                 "Keys were deleted since the preview. Make a new preview.".to_owned()
             }
+            Some(StopReason::LeftBehind(_)) => format!(
+                "Keys that were written meanwhile are still in \"{}\". A new preview shows them.",
+                display(&self.plan.source)
+            ),
             Some(StopReason::Cancelled) => "Cancelled.".to_owned(),
             Some(StopReason::Failed(error)) => error.message.clone(),
         };

@@ -11,7 +11,7 @@ use super::file::FORMAT;
 use crate::error::Result;
 use crate::reply::Sink;
 use crate::store::{Fields, KeySpan, Scan, Store};
-use crate::wire::{Base64, Id};
+use crate::wire::{Base64, Id, LeaseId, digest};
 
 /// The number of bytes buffered before a chunk is sent.
 const CHUNK_BYTES: usize = 2 << 20;
@@ -56,8 +56,9 @@ impl Export {
                 let value = field("value", &kv.value);
                 let _ =
                     write!(out, r#"{separator}{{{key},{value},"mod_revision":{}"#, kv.mod_revision);
+                let _ = write!(out, r#","digest":"{}""#, digest([&kv.value]));
                 if kv.lease != 0 {
-                    let _ = write!(out, r#","lease":"{}""#, Id(kv.lease.cast_unsigned()));
+                    let _ = write!(out, r#","lease":"{}""#, LeaseId(kv.lease));
                 }
                 out.push('}');
                 separator = ",\n";

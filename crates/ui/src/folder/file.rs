@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::error::Category;
 
 use crate::error::{Code, Error, Result};
-use crate::wire::{Base64, Id, display};
+use crate::wire::{Base64, digest, display};
 
 /// The value of the field `format`.
 pub(super) const FORMAT: &str = "etcd-export-1";
@@ -13,7 +13,6 @@ pub(super) const FORMAT: &str = "etcd-export-1";
 /// An export file.
 #[derive(Debug)]
 pub(super) struct File {
-    pub(super) cluster_id: Option<Id>,
     pub(super) prefix: Bytes,
     /// In the order of their keys, which are distinct and begin with `prefix`.
     pub(super) entries: Vec<Entry>,
@@ -24,8 +23,8 @@ pub(super) struct File {
 pub(super) struct Entry {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
-    /// The key's revision when it was exported; 0 if the file does not say.
-    pub(super) mod_revision: i64,
+    /// Identifies the value that was exported, which the user may have edited since.
+    pub(super) digest: Option<String>,
     pub(super) has_lease: bool,
 }
 
@@ -33,7 +32,6 @@ pub(super) struct Entry {
 #[serde(expecting = "an object with the field `keys`")]
 struct RawFile {
     format: Option<String>,
-    cluster_id: Option<Id>,
     prefix: Option<String>,
     prefix_base64: Option<Base64>,
     keys: Vec<Entry>,
@@ -46,8 +44,8 @@ struct RawEntry {
     key_base64: Option<Base64>,
     value: Option<String>,
     value_base64: Option<Base64>,
-    mod_revision: Option<i64>,
-    lease: Option<Id>,
+    digest: Option<String>,
+    lease: Option<String>,
 }
 
 impl TryFrom<RawEntry> for Entry {
@@ -59,7 +57,7 @@ impl TryFrom<RawEntry> for Entry {
             key: key.ok_or("an entry has no key")?,
             value: text_or_base64("value", raw.value, raw.value_base64)?
                 .ok_or("an entry has no value")?,
-            mod_revision: raw.mod_revision.unwrap_or(0),
+            digest: raw.digest,
             has_lease: raw.lease.is_some(),
         })
     }
@@ -116,7 +114,14 @@ impl File {
                 "its key \"{key}\" is outside its prefix \"{prefix}\""
             )));
         }
-        Ok(Self { cluster_id: raw.cluster_id, prefix, entries })
+        Ok(Self { prefix, entries })
+    }
+
+    /// Whether `key` had this value when it was exported. Revisions cannot tell, because two
+    /// clusters may have the same ID and the same revisions.
+    pub(super) fn was_exported_with(&self, key: &Bytes, value: &Bytes) -> bool {
+        let index = self.entries.binary_search_by(|entry| entry.key.cmp(key));
+        index.is_ok_and(|index| self.entries[index].digest == Some(digest([value])))
     }
 }
 

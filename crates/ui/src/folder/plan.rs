@@ -89,8 +89,6 @@ pub(crate) struct Plan {
     /// The prefix that replaces `source`, if the operation writes keys.
     pub(super) target: Option<Bytes>,
     pub(super) file: Option<File>,
-    /// Whether the file's keys go back to the cluster and the prefix that they were exported from.
-    pub(super) is_round_trip: bool,
     /// The revision of the preview.
     pub(super) revision: i64,
     pub(super) counts: Counts,
@@ -99,7 +97,7 @@ pub(crate) struct Plan {
 impl Plan {
     fn new(operation: Operation, source: Bytes, target: Option<Bytes>, file: Option<File>) -> Self {
         let counts = Counts::default();
-        Self { operation, source, target, file, is_round_trip: false, revision: 0, counts }
+        Self { operation, source, target, file, revision: 0, counts }
     }
 
     pub(crate) fn for_folder(request: PreviewRequest) -> Result<Self> {

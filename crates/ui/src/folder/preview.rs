@@ -11,7 +11,7 @@ use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::{Code, Result};
 use crate::reply::Sink;
 use crate::store::{KeySpan, Store};
-use crate::wire::{Id, Key};
+use crate::wire::Key;
 
 /// A key that a preview names.
 #[derive(Debug, Serialize)]
@@ -99,11 +99,7 @@ async fn measure(store: &Store, plan: &mut Plan) -> Result<PlanSize> {
         Ok(store.count(&span, header.revision).await?.count.unsigned_abs())
     };
     Ok(match (&plan.file, &plan.target) {
-        (Some(file), target) => {
-            let is_same_cluster = file.cluster_id == Some(Id(header.cluster_id));
-            plan.is_round_trip = is_same_cluster && target.as_ref() == Some(&plan.source);
-            PlanSize { keys: file.entries.len() as u64, action: None }
-        }
+        (Some(file), _) => PlanSize { keys: file.entries.len() as u64, action: None },
         (None, Some(target)) => {
             let (keys, existing) =
                 try_join(count(source), count(KeySpan::of_prefix(target))).await?;
@@ -120,20 +116,9 @@ async fn measure(store: &Store, plan: &mut Plan) -> Result<PlanSize> {
 /// What the user should know before applying the plan.
 fn notes(plan: &Plan) -> Vec<String> {
     let mut notes = Vec::new();
-    let Counts { create, conflict, .. } = plan.counts;
-    if conflict > 0 {
-        notes.push(match plan.is_round_trip {
-            true => format!(
-                "Written after the export, and now different from the file: {}.",
-                keys(conflict)
-            ),
-            false => {
-                format!("Already in the target with another value or lease: {}.", keys(conflict))
-            }
-        });
-    }
-    if plan.is_round_trip && create > 0 {
-        notes.push(format!("Deleted after the export, or added to the file: {}.", keys(create)));
+    if plan.counts.conflict > 0 {
+        let conflicts = keys(plan.counts.conflict);
+        notes.push(format!("Already in the target with another value or lease: {conflicts}."));
     }
     let leased =
         plan.file.iter().flat_map(|file| &file.entries).filter(|entry| entry.has_lease).count();

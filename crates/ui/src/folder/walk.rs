@@ -4,14 +4,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use client::{Get, GetResponse, KeyValue, OpResponse, ResponseOp};
+use client::{EtcdError, Get, GetResponse, KeyValue, OpResponse, ResponseOp};
 
 use super::plan::{Action, Operation, Plan};
 use crate::error::Result;
 use crate::store::{Fields, KeySpan, Scan, Store};
 
-/// A transaction may have 128 comparisons and 128 operations. A renamed key takes two of each, and
-/// the span one more.
+/// By default, a transaction may have 128 comparisons and 128 operations. A renamed key takes two
+/// of each, and the span one more.
 const BATCH_KEYS: usize = 63;
 /// A deletion takes one comparison and one operation, but the member reads each value for the
 /// comparison.
@@ -65,6 +65,8 @@ pub(super) struct BatchIterator<'a> {
     remaining: KeySpan,
     /// The number of keys that were read from the source.
     keys_read: usize,
+    /// The most keys in a batch.
+    keys_max: usize,
 }
 
 impl<'a> BatchIterator<'a> {
@@ -72,11 +74,24 @@ impl<'a> BatchIterator<'a> {
         let remaining = KeySpan::of_prefix(&plan.source);
         let fields = if plan.target.is_some() { Fields::All } else { Fields::KeysOnly };
         let scan = Scan::new(store, vec![remaining.clone()], fields, revision);
-        Self { store, plan, revision, scan, buffer: VecDeque::new(), remaining, keys_read: 0 }
+        let keys_max = if plan.target.is_some() { BATCH_KEYS } else { DELETE_BATCH_KEYS };
+        let buffer = VecDeque::new();
+        Self { store, plan, revision, scan, buffer, remaining, keys_read: 0, keys_max }
+    }
+
+    /// Takes back the last batch, which exceeds a member's limits, and halves all further ones.
+    pub(super) fn shrink(&mut self, batch: Batch) {
+        self.keys_max = batch.items.len().div_ceil(2);
+        if let Some(span) = batch.span {
+            self.remaining.start = span.start;
+        }
+        for item in batch.items.into_iter().rev() {
+            self.buffer.push_front(item.source);
+        }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Batch>> {
-        let keys_max = if self.plan.target.is_some() { BATCH_KEYS } else { DELETE_BATCH_KEYS };
+        let keys_max = self.keys_max;
         if self.buffer.is_empty() {
             self.read_ahead(if self.keys_read == 0 { keys_max } else { READ_AHEAD_KEYS }).await?;
         }
@@ -112,7 +127,6 @@ impl<'a> BatchIterator<'a> {
                 KeyValue {
                     key: entry.key.clone(),
                     value: entry.value.clone(),
-                    mod_revision: entry.mod_revision,
                     ..KeyValue::default()
                 }
             }));
@@ -141,14 +155,14 @@ impl<'a> BatchIterator<'a> {
     }
 
     /// The targets may be far larger than their sources, so they are read in smaller transactions
-    /// if a response turns out too large.
+    /// if one turns out too large.
     async fn compare_with_targets(&self, mut items: &mut [Item]) -> Result<()> {
         let mut keys_max = items.len();
         while !items.is_empty() {
             let count = keys_max.min(items.len());
             match self.compare_at_once(&mut items[..count]).await {
                 Ok(()) => items = &mut items[count..],
-                Err(error) if error.is_too_large() && count > 1 => keys_max = count.div_ceil(8),
+                Err(error) if exceeds_limit(&error) && count > 1 => keys_max = count.div_ceil(8),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -166,18 +180,20 @@ impl<'a> BatchIterator<'a> {
             return Err(client::Error::Unexpected("too few results of a transaction"));
         }
         for (item, response) in items.iter_mut().zip(responses) {
-            let Some(current) = range_response(response)?.kvs.pop() else {
+            let current = range_response(response)?.kvs.pop();
+            let source = &mut item.source;
+            let file = self.plan.file.as_ref();
+            if file.is_some() {
+                source.lease = current.as_ref().map_or(0, |current| current.lease);
+            }
+            let Some(current) = current else {
                 item.action = Action::Create;
                 continue;
             };
-            let source = &mut item.source;
-            if self.plan.file.is_some() {
-                source.lease = current.lease;
-            }
             item.target_revision = current.mod_revision;
             item.action = if current.value == source.value && current.lease == source.lease {
                 Action::Same
-            } else if self.plan.is_round_trip && current.mod_revision == source.mod_revision {
+            } else if file.is_some_and(|file| file.was_exported_with(&source.key, &current.value)) {
                 Action::Update
             } else {
                 Action::Conflict
@@ -185,6 +201,11 @@ impl<'a> BatchIterator<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether a transaction has failed only because of its size, or that of its response.
+pub(super) fn exceeds_limit(error: &client::Error) -> bool {
+    error.is_too_large() || error.is(EtcdError::TooManyOps)
 }
 
 /// The result of a read in a transaction.

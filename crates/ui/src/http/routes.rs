@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::guard::Guard;
 use crate::Options;
-use crate::cluster::{self, OverviewReceiver, Traffic};
+use crate::cluster::{self, Doctor, OverviewReceiver, Traffic};
 use crate::error::{Code, Result};
 use crate::folder::{self, Export, Plan, Plans};
 use crate::keys::{self, Depth};
@@ -43,7 +43,8 @@ const WRITE_ROUTES: [&str; 9] = [
 pub(crate) struct App {
     pub(super) guard: Guard,
     pub(crate) plans: Plans,
-    store: Store,
+    pub(crate) doctor: Doctor,
+    pub(crate) store: Store,
     overviews: OverviewReceiver,
     traffic: watch::Receiver<Traffic>,
     write: bool,
@@ -51,7 +52,6 @@ pub(crate) struct App {
     stream_permits: Arc<Semaphore>,
     /// Admits one import file at a time, which bounds the memory that they take.
     upload_permits: Arc<Semaphore>,
-    doctor_permits: Semaphore,
 }
 
 impl App {
@@ -65,6 +65,7 @@ impl App {
         Self {
             guard,
             plans: Plans::new(options.report),
+            doctor: Doctor::new(options.anonymous.clone()),
             store,
             overviews,
             traffic,
@@ -72,7 +73,6 @@ impl App {
             manage_users: options.write && options.manage_users,
             stream_permits: Arc::new(Semaphore::new(STREAMS_MAX)),
             upload_permits: Arc::new(Semaphore::new(1)),
-            doctor_permits: Semaphore::new(1),
         }
     }
 
@@ -117,6 +117,7 @@ pub(super) async fn dispatch(
         "count" => keys::count(store, parse(&body)?).await?,
         "value" => keys::value(store, parse(&body)?).await?,
         "history" => keys::history(store, parse(&body)?).await?,
+        "recent" => keys::recent(store).await?,
         "put" => keys::put(store, parse(&body)?).await?,
         "delete" => keys::delete(store, parse(&body)?).await?,
         "restore" => keys::restore(store, parse(&body)?).await?,
@@ -124,12 +125,10 @@ pub(super) async fn dispatch(
         "cluster" => json!(*cluster::latest(&app.overviews).await?),
         "traffic" => json!(*app.traffic.borrow()),
         "compact" => cluster::compact(store, parse(&body)?).await?,
-        "defragment" => {
-            let overview = cluster::latest(&app.overviews).await?;
-            cluster::defragment(store, &overview, parse(&body)?).await?
-        }
+        "defragment" => cluster::defragment(store, &app.overviews, parse(&body)?).await?,
         "disarm" => cluster::disarm(store, parse(&body)?).await?,
-        "doctor" => cluster::examine(store, &app.doctor_permits).await?,
+        "health" => app.doctor.health(),
+        "doctor" => app.doctor.examine_fully(store).await?,
         "busy" => cluster::busy(store, &*cluster::latest(&app.overviews).await?).await,
         "leases" => cluster::leases(store, parse(&body)?).await?,
         "lease" => cluster::lease(store, parse(&body)?).await?,

@@ -1,6 +1,6 @@
 //! Streams key changes to the web UI, coalesced so that a busy cluster does not flood it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,12 +14,14 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use crate::cluster::OverviewReceiver;
 use crate::error::{Code, Error, Result};
 use crate::reply::Sink;
-use crate::store::{KeySpan, Store};
+use crate::store::{Changes, KeySpan, Store};
 use crate::wire::{Base64, Key};
 
 const CHANGES_INTERVAL: Duration = Duration::from_millis(250);
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 const CHANGES_MAX: usize = 500;
+/// The number of revisions whose changes count as recent. The member sends them with their values.
+const RECENT_REVISIONS: i64 = 200;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct EventsRequest {
@@ -36,6 +38,19 @@ struct Change {
     version: i64,
 }
 
+impl Change {
+    fn of(event: &Event) -> Self {
+        let kv = event.kv();
+        Self {
+            // The copy frees the response, whose buffer the key shares with the values.
+            key: Key(Bytes::copy_from_slice(&kv.key)),
+            deleted: event.r#type() == EventType::Delete,
+            mod_revision: kv.mod_revision,
+            version: kv.version,
+        }
+    }
+}
+
 /// The changes that are not sent yet: the last one of each key.
 #[derive(Debug, Default)]
 struct PendingChanges {
@@ -45,19 +60,15 @@ struct PendingChanges {
 }
 
 impl PendingChanges {
-    fn add(&mut self, event: Event) {
-        let deleted = event.r#type() == EventType::Delete;
-        let Some(kv) = event.kv else { return };
+    fn add(&mut self, event: &Event) {
+        let kv = event.kv();
         self.revision = self.revision.max(kv.mod_revision);
         if self.changes.len() == CHANGES_MAX && !self.changes.contains_key(&kv.key) {
             self.overflow = true;
             return;
         }
-        // The copy frees the response, whose buffer the key shares with the values.
-        let key = Bytes::copy_from_slice(&kv.key);
-        let mod_revision = kv.mod_revision;
-        let version = kv.version;
-        self.changes.insert(key.clone(), Change { key: Key(key), deleted, mod_revision, version });
+        let change = Change::of(event);
+        self.changes.insert(change.key.0.clone(), change);
     }
 
     fn take_line(&mut self) -> Value {
@@ -95,14 +106,9 @@ pub(crate) async fn events(
     let mut status_ticks = interval(STATUS_INTERVAL);
     flush_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     status_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let status_line = || match overviews.borrow().as_deref() {
-        Some(overview) => json!({
-            "type": "status",
-            "error": overview.error,
-            "alarms": overview.alarm_kinds(),
-            "unreachable": overview.unreachable(),
-        }),
-        None => json!({ "type": "status", "error": null, "alarms": [], "unreachable": 0 }),
+    let status_line = || {
+        let error = overviews.borrow().as_ref().and_then(|overview| overview.error.clone());
+        json!({ "type": "status", "error": error })
     };
     status_ticks.reset();
     sink.line(status_line()).await;
@@ -113,10 +119,40 @@ pub(crate) async fn events(
             _ = flush_ticks.tick(), if !pending.changes.is_empty() => sink.line(pending.take_line()).await,
             response = responses.next() => {
                 let Some(response) = response else { return Ok(()) };
-                response?.events.into_iter().for_each(|event| pending.add(event));
+                response?.events.iter().for_each(|event| pending.add(event));
             }
         }
     }
+}
+
+/// Returns the last changes before the web UI has opened its stream.
+pub(crate) async fn recent(store: &Store) -> Result<Value> {
+    let all_keys = KeySpan::of_prefix(&Bytes::new());
+    match recent_changes(store, std::slice::from_ref(&all_keys)).await {
+        Err(error) if error.code == Code::Denied => {
+            recent_changes(store, &store.readable_spans(&all_keys).await?).await
+        }
+        line => line,
+    }
+}
+
+async fn recent_changes(store: &Store, spans: &[KeySpan]) -> Result<Value> {
+    let replays = spans.iter().map(|span| async move {
+        let last = store.header(&span.start).await?.revision;
+        let mut changes = VecDeque::new();
+        let keep = |event| {
+            if changes.len() == CHANGES_MAX {
+                changes.pop_front();
+            }
+            changes.push_back(Change::of(&event));
+            Ok(())
+        };
+        store.replay(span, (last - RECENT_REVISIONS + 1).max(1)..=last, Changes::All, keep).await?;
+        Ok::<_, Error>(changes)
+    });
+    let replays: Vec<_> = replays.collect();
+    let changes: Vec<Change> = try_join_all(replays).await?.into_iter().flatten().collect();
+    Ok(json!({ "changes": changes }))
 }
 
 async fn watch(
@@ -146,7 +182,7 @@ mod tests {
             ..Event::default()
         };
         let mut pending = PendingChanges::default();
-        (1..=1000).for_each(|revision| pending.add(put("a".into(), revision)));
+        (1..=1000).for_each(|revision| pending.add(&put("a".into(), revision)));
         let line = pending.take_line();
         assert_eq!(line["changes"].as_array().map(Vec::len), Some(1));
         assert_eq!(
@@ -154,7 +190,7 @@ mod tests {
             (&1000.into(), &false.into())
         );
 
-        (1..=1000).for_each(|revision| pending.add(put(revision.to_string(), revision)));
+        (1..=1000).for_each(|revision| pending.add(&put(revision.to_string(), revision)));
         let line = pending.take_line();
         assert_eq!(line["changes"].as_array().map(Vec::len), Some(CHANGES_MAX));
         assert_eq!((&line["revision"], &line["overflow"]), (&1000.into(), &true.into()));

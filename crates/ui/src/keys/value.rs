@@ -1,13 +1,14 @@
 //! Reads one version of a key.
 
-use client::KeyValue;
+use bytes::Bytes;
+use client::{EtcdError, KeyValue};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::error::{Code, Result};
 use crate::readable::{self, Readable};
 use crate::store::Store;
-use crate::wire::{Base64, Id, Key};
+use crate::wire::{Base64, Key, LeaseId};
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct ValueRequest {
@@ -25,7 +26,7 @@ pub(super) struct Version {
     create_revision: i64,
     version: i64,
     size: usize,
-    lease: Option<Id>,
+    lease: Option<LeaseId>,
 }
 
 impl From<&KeyValue> for Version {
@@ -35,7 +36,7 @@ impl From<&KeyValue> for Version {
             create_revision: kv.create_revision,
             version: kv.version,
             size: kv.value.len(),
-            lease: if kv.lease == 0 { None } else { Some(Id(kv.lease.cast_unsigned())) },
+            lease: if kv.lease == 0 { None } else { Some(LeaseId(kv.lease)) },
         }
     }
 }
@@ -51,8 +52,15 @@ struct ValueResponse {
 }
 
 pub(crate) async fn read(store: &Store, request: ValueRequest) -> Result<KeyValue> {
-    let get = store.client.get(request.key.0).revision(request.revision.unwrap_or(0));
-    get.await?.kvs.pop().ok_or_else(|| match request.revision {
+    let key = request.key.0;
+    let revision = request.revision.unwrap_or(0);
+    let kv = match store.client.get(key.clone()).revision(revision).await {
+        Err(error) if error.is(EtcdError::Compacted) => {
+            Some(find_survivor(store, &key, revision).await?.ok_or(error)?)
+        }
+        response => response?.kvs.pop(),
+    };
+    kv.ok_or_else(|| match request.revision {
         Some(revision) if revision > 0 => {
             Code::NotFound.with_message(format!("The key did not exist at revision {revision}."))
         }
@@ -60,13 +68,33 @@ pub(crate) async fn read(store: &Store, request: ValueRequest) -> Result<KeyValu
     })
 }
 
+/// Finds the version that the key had at a compacted revision. A compaction keeps it if it is still
+/// the current one, so this bisects between the compaction and the key's next change.
+async fn find_survivor(store: &Store, key: &Bytes, revision: i64) -> Result<Option<KeyValue>> {
+    let mut compacted = revision;
+    let mut probe = store.header(key).await?.revision;
+    let mut changed = probe + 1;
+    while compacted < probe {
+        match store.client.get(key.clone()).revision(probe).await {
+            Err(error) if error.is(EtcdError::Compacted) => compacted = probe,
+            response => match response?.kvs.pop() {
+                Some(kv) if kv.mod_revision <= revision => return Ok(Some(kv)),
+                _ => changed = probe,
+            },
+        }
+        probe = compacted.midpoint(changed);
+    }
+    Ok(None)
+}
+
 pub(crate) async fn value(store: &Store, request: ValueRequest) -> Result<Value> {
     let reveal = request.reveal;
     let kv = read(store, request).await?;
     let version = Version::from(&kv);
     let mut readable = readable::render(&kv.value);
+    readable.mark_if_secret(&kv.key, &kv.value);
     if !reveal {
-        readable.hide_if_secret(&kv.key, &kv.value);
+        readable.hide_if_secret();
     }
     Ok(json!(ValueResponse { key: Key(kv.key), version, readable }))
 }

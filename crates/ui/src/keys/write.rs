@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::value::{ValueRequest, read};
 use crate::error::{Code, Error, Result};
 use crate::store::Store;
-use crate::wire::Base64;
+use crate::wire::{Base64, LeaseId};
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct PutRequest {
@@ -17,6 +17,8 @@ pub(crate) struct PutRequest {
     mod_revision: i64,
     /// The TTL, in seconds, of a new lease for the key.
     ttl: Option<i64>,
+    /// An existing lease for the key.
+    lease: Option<LeaseId>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -30,13 +32,18 @@ pub(crate) struct RestoreRequest {
     key: Base64,
     revision: i64,
     mod_revision: i64,
+    lease: Option<LeaseId>,
 }
 
 pub(crate) async fn put(store: &Store, request: PutRequest) -> Result<Value> {
-    let PutRequest { key: Base64(key), value: Base64(value), mod_revision, ttl } = request;
+    let PutRequest { key: Base64(key), value: Base64(value), mod_revision, ttl, lease } = request;
     let put = Put::new(key.clone(), value);
     let Some(ttl) = ttl else {
-        let put = if mod_revision == 0 { put } else { put.ignore_lease() };
+        let put = match lease {
+            Some(LeaseId(lease)) => put.lease(lease),
+            None if mod_revision == 0 => put,
+            None => put.ignore_lease(),
+        };
         return commit(store, key, mod_revision, put.into()).await;
     };
     if ttl < 1 {
@@ -64,10 +71,10 @@ pub(crate) async fn delete(store: &Store, request: DeleteRequest) -> Result<Valu
 }
 
 pub(crate) async fn restore(store: &Store, request: RestoreRequest) -> Result<Value> {
-    let RestoreRequest { key, revision, mod_revision } = request;
+    let RestoreRequest { key, revision, mod_revision, lease } = request;
     let old = ValueRequest { key: key.clone(), revision: Some(revision), reveal: true };
     let old = read(store, old).await?;
-    put(store, PutRequest { key, value: Base64(old.value), mod_revision, ttl: None }).await
+    put(store, PutRequest { key, value: Base64(old.value), mod_revision, ttl: None, lease }).await
 }
 
 async fn commit(store: &Store, key: Bytes, mod_revision: i64, op: Op) -> Result<Value> {

@@ -29,6 +29,9 @@ const SECRET_SUFFIXES: [&str; 8] = [
     "signingkey",
     "masterkey",
 ];
+/// Words that indicate a secret wherever they are in a name. They are too short to be searched as
+/// substrings.
+const SECRET_WORDS: [&str; 5] = ["token", "tokens", "pass", "pwd", "pw"];
 /// Name suffixes that indicate only a reference to a secret.
 const REFERENCE_SUFFIXES: [&str; 6] = ["name", "ref", "file", "path", "dir", "type"];
 /// The fields in which Kubernetes' own kinds refer to secrets.
@@ -38,6 +41,8 @@ const KUBERNETES_REFERENCES: [&str; 4] =
 const HARMLESS_LITERALS: [&str; 7] = ["\"\"", "''", "{}", "[]", "true", "false", "null"];
 /// What only private keys contain: those of PEM, PGP and age.
 const PRIVATE_KEY_MARKERS: [&str; 2] = ["PRIVATE KEY", "AGE-SECRET-KEY-"];
+/// What follows the credentials in a data source name of Go's MySQL driver.
+const DSN_MARKERS: [&str; 2] = ["@tcp(", "@unix("];
 
 const KUBERNETES_SECRET: &str = "It is a Kubernetes Secret.";
 
@@ -71,10 +76,14 @@ fn letters(name: &str) -> String {
 }
 
 fn is_secret_name(name: &str) -> bool {
+    let has_secret_word = name
+        .split(|c: char| !c.is_ascii_alphabetic())
+        .any(|word| SECRET_WORDS.iter().any(|secret| word.eq_ignore_ascii_case(secret)));
     let name = letters(name);
     let has_suffix =
         |suffix: &&str| name.ends_with(suffix) || name.trim_end_matches('s').ends_with(suffix);
-    (SECRET_SUBSTRINGS.iter().any(|part| name.contains(part))
+    (has_secret_word
+        || SECRET_SUBSTRINGS.iter().any(|part| name.contains(part))
         || SECRET_SUFFIXES.iter().any(has_suffix))
         && !REFERENCE_SUFFIXES.iter().any(has_suffix)
 }
@@ -97,6 +106,9 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
     if PRIVATE_KEY_MARKERS.iter().any(|marker| text.contains(marker)) {
         return Some("It contains a private key.");
     }
+    if DSN_MARKERS.iter().any(|marker| text.contains(marker)) {
+        return Some("It contains the login for a database.");
+    }
     // JSON within a string has its line breaks and quotation marks escaped.
     let text = text.replace("\\n", "\n").replace('\\', "");
     let mut preceding_words = [""; 3];
@@ -112,8 +124,9 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
             let next = || words(rest).next().map(|(next, _)| next);
             // A container's environment variable has its name in one field, and its value in
             // another.
-            let is_variable =
-                previous == "name" && (third_last == "value" || next() == Some("value"));
+            let is_value = |word: &str| word.eq_ignore_ascii_case("value");
+            let is_variable = ["name", "key"].iter().any(|it| previous.eq_ignore_ascii_case(it))
+                && (is_value(third_last) || next().is_some_and(is_value));
             let is_reference = is_built_in && KUBERNETES_REFERENCES.contains(&&*letters(word));
             is_variable
                 || assigned_value(word, rest).is_some_and(|value| {
@@ -139,7 +152,7 @@ fn assigned_value<'a>(word: &str, rest: &'a str) -> Option<&'a str> {
     let after_sign = rest.trim_start_matches(['"', '\'', ' ', '\t']).strip_prefix([':', '=', '>']);
     let value = match after_sign {
         Some(value) => value.trim_start(),
-        None if word.starts_with("--") => rest.trim_start(),
+        None if word.starts_with('-') => rest.trim_start(),
         None => return None,
     };
     if value.is_empty() { None } else { Some(value) }
@@ -211,6 +224,13 @@ mod tests {
                 r#"{"apiVersion":"v1","kind":"Pod","env":[{"value":"b","name":"DB_PASSWORD"}]}"#,
             ),
             ("/env", "HOST=a\nexport ACCESS_TOKEN=b\n"),
+            ("/env", "GITHUB_TOKEN_PROD=x"),
+            ("/env", "DB_PASS=x"),
+            ("/run", "app -password x"),
+            ("/pair", r#"{"key":"DB_PASSWORD","value":"x"}"#),
+            ("/pair", r#"{"Name":"DB_PASSWORD","Value":"x"}"#),
+            ("/dsn", "app:x@tcp(db:3306)/shop"),
+            ("/s/token-prod", "x"),
             ("/env", "AWS_SECRET_ACCESS_KEY=b\n"),
         ] {
             assert!(is_secret(key, value), "{key}: {value:.200}");
@@ -227,6 +247,7 @@ mod tests {
             ),
             ("/pod", "env:\n- name: DB_PASSWORD\n  valueFrom:\n    secretKeyRef: {}\n"),
             ("/tokenizer/size", "3"),
+            ("/bypass/passenger", "compass=north"),
             ("/ca", "-----BEGIN CERTIFICATE-----\nAA==\n"),
             ("/config", r#"{"secret":{"secretName":"a"},"mountToken":true,"password":""}"#),
             ("/config", "passwordFile: /a\nurl: https://a@host:1/b:c@d\n"),

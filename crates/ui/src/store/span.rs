@@ -19,6 +19,10 @@ impl KeySpan {
         Self::of_range(prefix.clone(), prefix_end(prefix))
     }
 
+    pub(crate) fn of_key(key: &Bytes) -> Self {
+        Self::of_range(key.clone(), Bytes::new())
+    }
+
     /// The span of a key and a range end in the sense of etcd's API.
     pub(crate) fn of_range(key: Bytes, range_end: Bytes) -> Self {
         let end = match &range_end[..] {

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use bytes::Bytes;
-use client::KeyValue;
 
 use super::{DEPTH_MAX, ROWS_MAX, Request, Row, Sums};
 use crate::wire::Key;
@@ -38,8 +37,8 @@ struct Folder {
     /// The length of its name, with which the last key begins.
     len: usize,
     sums: Sums,
-    /// The keys of its last entry, or 0 if its entries are too deep to get rows.
-    keys_of_last_entry: u64,
+    /// The number of its entries that may get rows.
+    ranked_entries: u64,
 }
 
 impl TopUsage {
@@ -57,26 +56,24 @@ impl TopUsage {
         }
     }
 
-    pub(super) fn add(&mut self, kv: &KeyValue) {
+    pub(super) fn add(&mut self, key: &[u8], sums: Sums) {
         while self
             .open_folders
             .last()
-            .is_some_and(|folder| !kv.key.starts_with(&self.last_key[..folder.len]))
+            .is_some_and(|folder| !key.starts_with(&self.last_key[..folder.len]))
         {
             self.close_folder();
         }
         self.last_key.clear();
-        self.last_key.extend_from_slice(&kv.key);
+        self.last_key.extend_from_slice(key);
         let start = self.open_folders.last().map_or(self.prefix_len, |folder| folder.len);
-        let ends = (start..kv.key.len()).filter(|at| kv.key[*at] == b'/').map(|slash| slash + 1);
+        let ends = (start..key.len()).filter(|at| key[*at] == b'/').map(|slash| slash + 1);
         let levels_left = self.max_depth - self.open_folders.len();
         self.open_folders
             .extend(ends.take(levels_left).map(|len| Folder { len, ..Folder::default() }));
 
-        let bytes = (kv.key.len() + kv.value.len()) as u64;
-        let sums = Sums { keys: 1, bytes, writes: u64::try_from(kv.version).unwrap_or_default() };
         if self.open_folders.len() < self.max_depth {
-            self.rank(kv.key.len(), Kind::Key, sums);
+            self.rank(key.len(), Kind::Key, sums);
         }
         self.add_to_folder(sums);
     }
@@ -92,7 +89,7 @@ impl TopUsage {
     fn close_folder(&mut self) {
         let Some(folder) = self.open_folders.pop() else { return };
         // The row of a folder with one entry would repeat the row of that entry.
-        if folder.keys_of_last_entry != folder.sums.keys {
+        if folder.ranked_entries != 1 {
             self.rank(folder.len, Kind::Folder, folder.sums);
         }
         self.add_to_folder(folder.sums);
@@ -103,7 +100,7 @@ impl TopUsage {
         match self.open_folders.last_mut() {
             Some(folder) => {
                 folder.sums += entry;
-                folder.keys_of_last_entry = if has_row { entry.keys } else { 0 };
+                folder.ranked_entries += u64::from(has_row);
             }
             None => self.total += entry,
         }
@@ -140,6 +137,9 @@ struct Ranking {
 impl Ranking {
     fn offer(&mut self, name: &[u8], kind: Kind, sums: Sums) {
         let score = Reverse((self.score)(sums));
+        if score.0 == 0 {
+            return;
+        }
         if self.rows.len() == self.rows_max {
             let last = self.rows.keys().next_back();
             if last
@@ -171,16 +171,13 @@ impl Ranking {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use client::KeyValue;
-
     use super::{Request, Row, Sums, TopUsage};
 
     fn measure(keys: &BTreeMap<String, usize>, request: &Request) -> (Sums, [Vec<Row>; 3]) {
         let mut largest = TopUsage::new(request);
         for (key, size) in keys {
-            let key = key.clone().into();
-            let value = vec![0; *size].into();
-            largest.add(&KeyValue { key, value, version: 2, ..KeyValue::default() });
+            let bytes = (key.len() + size) as u64;
+            largest.add(key.as_bytes(), Sums { keys: 1, bytes, writes: 2 });
             assert!(largest.rankings.iter().all(|ranking| ranking.rows.len() <= request.rows));
         }
         largest.finish()
@@ -197,13 +194,15 @@ mod tests {
         let keys =
             [("/r/a/1", 4), ("/r/a/2", 14), ("/r/b", 96), ("/r/c/d/1", 42), ("/r/c/d/2", 62)];
         let keys = keys.map(|(key, size)| (key.to_owned(), size)).into();
-        let (total, [rows, ..]) = measure(&keys, &Request { prefix: "".into(), depth: 9, rows: 6 });
+        let (total, [rows, ..]) =
+            measure(&keys, &Request { prefix: "".into(), depth: 9, rows: 6, history: false });
         assert_eq!(total, Sums { keys: 5, bytes: 250, writes: 10 });
         assert_eq!(
             lines(&rows),
             ["/r/ 250", " /r/c/d/ 120", "  /r/c/d/2 70", "  /r/c/d/1 50", " /r/b 100", " /r/a/ 30"]
         );
-        let (_, [rows, ..]) = measure(&keys, &Request { prefix: "/r/".into(), depth: 1, rows: 6 });
+        let (_, [rows, ..]) =
+            measure(&keys, &Request { prefix: "/r/".into(), depth: 1, rows: 6, history: false });
         assert_eq!(lines(&rows), ["/r/c/ 120", "/r/b 100", "/r/a/ 30"]);
     }
 
@@ -218,7 +217,7 @@ mod tests {
             let keys: BTreeMap<_, _> = std::iter::repeat_with(&mut key).take(80).collect();
             let ranking = |rows| {
                 let (_, [rows, ..]) =
-                    measure(&keys, &Request { prefix: "".into(), depth: 4, rows });
+                    measure(&keys, &Request { prefix: "".into(), depth: 4, rows, history: false });
                 rows
             };
             let all = ranking(1000);

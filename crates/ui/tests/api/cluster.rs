@@ -36,8 +36,6 @@ fn the_ui_survives_a_member_failure() {
 
         cluster.stop(2);
         wait_for_responding(&ui_server, 2).await;
-        let mut events = ui_server.open("events", json!({})).await;
-        events.find(|line| line["unreachable"] == 1).await;
         let list = json!({ "prefix": b64("a/") });
         for _ in 0..6 {
             assert_eq!(
@@ -60,6 +58,10 @@ fn the_ui_reports_quorum_loss() {
         cluster.stop(1);
         let listing = short_timeout.call("list", json!({ "prefix": b64("a/") })).await;
         assert_eq!(listing["error"]["code"], "unavailable");
+        eventually_async("the doctor's verdict", async || {
+            short_timeout.call("health", json!({})).await["verdict"] == "critical"
+        })
+        .await;
         eventually_async("the loss of the quorum", async || {
             ui_server.call("cluster", json!({})).await["error"].is_string()
         })
@@ -77,14 +79,14 @@ fn leases_are_paged() {
         let first = ui_server.call("leases", json!({ "limit": 2 })).await;
         assert_eq!(
             json!([first["total"], field_of_each(&first["leases"], "id")]),
-            json!([3, ["a", "b"]])
+            json!([3, ["-000000000000001", "000000000000000a"]])
         );
         let second = ui_server.call("leases", json!({ "cursor": first["cursor"] })).await;
         assert_eq!(
             json!([second["cursor"], field_of_each(&second["leases"], "granted_ttl")]),
             json!([null, [600]])
         );
-        let lease = ui_server.call("lease", json!({ "id": second["leases"][0]["id"] })).await;
+        let lease = ui_server.call("lease", json!({ "id": first["leases"][0]["id"] })).await;
         assert_eq!(field_of_each(&lease["keys"], "text"), json!(["held"]));
         assert_eq!(
             ui_server.call("lease", json!({ "id": "c" })).await["error"]["code"],

@@ -1,10 +1,13 @@
 //! Copying, renaming and deleting folders.
 
 use serde_json::json;
+use testkit::etcd::embedded::{self, TestCluster};
 use testkit::in_time;
 
 use crate::gate::{Gate, TRIGGER};
-use crate::support::{connect, contents, field_of_each, fill, revision, run, run_with_ui};
+use crate::support::{
+    connect, contents, field_of_each, fill, revision, run, run_with_ui, start_ui,
+};
 
 #[test]
 fn folders_keep_their_bytes_and_leases() {
@@ -50,6 +53,27 @@ fn targets_that_are_too_large_for_one_response_are_compared_in_several() {
             field_of_each(&preview["sample"], "action"),
             json!(["conflict", "conflict", "conflict", "conflict", "conflict", "create"])
         );
+    });
+}
+
+#[test]
+fn transactions_shrink_to_the_limits_of_the_member() {
+    let cluster = TestCluster::start_with(1, |config| {
+        config.max_txn_ops = 5;
+        config.max_request_bytes = 100_000;
+    });
+    let cluster = cluster.expect("a cluster");
+    embedded::run(async {
+        let (ui_server, client) = start_ui(&cluster).await;
+        for number in 0..70 {
+            let size = if number < 60 { 1 } else { 60_000 };
+            client.put(format!("a/{number:02}"), vec![number; size]).await.expect("a put");
+        }
+        let original = contents(&client, "a/").await;
+        let outcome = ui_server.apply(&ui_server.preview("rename", "a/", "b/").await, "stop").await;
+        assert_eq!(outcome["message"], "Renamed 70 keys.");
+        assert!(contents(&client, "b/").await == original);
+        assert_eq!(contents(&client, "a/").await, []);
     });
 }
 
@@ -130,7 +154,8 @@ fn existing_keys_are_overwritten_only_on_request() {
 fn a_write_during_a_rename_is_never_lost() {
     run(1, async |cluster| {
         let client = connect(cluster).await;
-        for (round, key) in ["a/00499", "a/00498x", "b/00499"].into_iter().enumerate() {
+        let keys = ["a/00499", "a/00498x", "b/00499", "a/00000", "a/00000x"];
+        for (round, key) in keys.into_iter().enumerate() {
             let source = format!("{round}a/");
             let target = format!("{round}b/");
             let key = format!("{round}{key}");

@@ -77,3 +77,21 @@ fn a_write_after_the_export_is_a_conflict() {
         assert_eq!(values().await, ["0", "edited", "theirs again", "3"]);
     });
 }
+
+#[test]
+fn another_cluster_with_the_same_id_and_revisions_has_conflicts() {
+    run_with_ui(async |ui_server, client| {
+        client.put("a/1", "ours").await.expect("a put");
+        let file = ui_server.bytes("export", json!({ "prefix": b64("a/") })).await;
+        let mut file: Value = serde_json::from_slice(&file).expect("JSON");
+        client.put("b/1", "theirs").await.expect("a put");
+        let other = ui_server.bytes("export", json!({ "prefix": b64("b/") })).await;
+        let other: Value = serde_json::from_slice(&other).expect("JSON");
+        // This is what the other cluster would have exported.
+        for field in ["value", "digest"] {
+            file["keys"][0][field] = other["keys"][0][field].clone();
+        }
+        let previewed_plan = preview(&ui_server, file.to_string(), None).await;
+        assert_eq!(field_of_each(&previewed_plan["sample"], "action"), json!(["conflict"]));
+    });
+}

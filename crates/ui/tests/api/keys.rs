@@ -40,7 +40,7 @@ fn writes_check_the_revision_and_keep_the_lease() {
         let value_response = ui_server.call("value", json!({ "key": b64("a") })).await;
         assert_eq!(
             json!([value_response["source"], value_response["lease"]]),
-            json!(["first", format!("{lease:x}")])
+            json!(["first", format!("{lease:016x}")])
         );
         assert_eq!(ui_server.call("delete", at(4)).await["revision"], 5);
         assert_eq!(ui_server.call("put", at(4)).await["error"]["code"], "conflict");
@@ -48,45 +48,64 @@ fn writes_check_the_revision_and_keep_the_lease() {
     });
 }
 
+/// Writes and deletes a key at random between other writes, and compares its history with the
+/// record of that after each compaction.
 #[test]
-fn history_goes_back_to_the_creation_or_the_compaction() {
+fn history_is_exact_and_each_of_its_versions_can_be_read() {
     run_with_ui(async |ui_server, client| {
-        for _ in 0..20 {
-            client.put("a", "").await.expect("a put");
-            client.put("other", "").await.expect("a put");
-        }
-        client.delete("a").await.expect("a deletion");
-        for _ in 0..40 {
-            client.put("other", "").await.expect("a put");
-        }
-        let all = async || {
-            let mut request = json!({ "key": b64("a"), "limit": 3 });
-            let mut versions = Vec::new();
-            loop {
-                let history = ui_server.call("history", request.clone()).await;
-                assert_eq!(history["deleted"], json!(versions.is_empty().then_some(42)));
-                versions.extend(
-                    field_of_each(&history["versions"], "version")
-                        .as_array()
-                        .expect("a list")
-                        .clone(),
-                );
-                if history["next"].is_null() {
-                    return json!([versions, history["end"]]);
+        let mut random = fastrand::Rng::with_seed(7);
+        // Each change with its revision; a deletion has no value.
+        let mut changes: Vec<(i64, Option<String>)> = Vec::new();
+        for revision in 2..=90 {
+            let exists = changes.last().is_some_and(|(_, value)| value.is_some());
+            match random.u8(..6) {
+                0 if exists => {
+                    client.delete("a").await.expect("a deletion");
+                    changes.push((revision, None));
                 }
-                request["revision"] = history["next"].clone();
+                1 => {
+                    client.put("a", revision.to_string()).await.expect("a put");
+                    changes.push((revision, Some(revision.to_string())));
+                }
+                _ => drop(client.put("other", "").await.expect("a put")),
             }
-        };
-        assert_eq!(all().await, json!([Vec::from_iter((1..=20).rev()), "created"]));
-        client.compact(36, false).await.expect("a compaction");
-        assert_eq!(all().await, json!([[20, 19, 18], "compacted"]));
-        assert_eq!(
-            ui_server.call("history", json!({ "key": b64("never") })).await["end"],
-            "unknown"
-        );
-        let old = ui_server.call("value", json!({ "key": b64("a"), "revision": 2 })).await;
-        assert_eq!(old["error"]["code"], "compacted");
+        }
+        for compacted in [0, 25, 50, 75, 90] {
+            if compacted > 0 {
+                client.compact(compacted, true).await.expect("a compaction");
+            }
+            let first_kept = changes.iter().rposition(|(revision, _)| *revision <= compacted);
+            let kept = changes[first_kept.unwrap_or(0)..].iter();
+            let kept = kept.filter(|(revision, value)| *revision > compacted || value.is_some());
+            let (mut found, end) = history(&ui_server).await;
+            // Whether a member still reports a deletion at the revision of the compaction varies.
+            found.retain(|(revision, value)| *revision != compacted || value.is_some());
+            assert_eq!(found, Vec::from_iter(kept.rev().cloned()), "compacted at {compacted}");
+            assert_eq!(end, if compacted == 0 { "created" } else { "compacted" });
+        }
+        let old = json!({ "key": b64("a"), "revision": changes[0].0 });
+        assert_eq!(ui_server.call("value", old).await["error"]["code"], "compacted");
     });
+}
+
+/// All pages of the history of the key `a`, with the values, and why it ends.
+async fn history(ui_server: &UiServer) -> (Vec<(i64, Option<String>)>, Value) {
+    let mut request = json!({ "key": b64("a"), "limit": 4 });
+    let mut changes = Vec::new();
+    loop {
+        let page = ui_server.call("history", request.clone()).await;
+        for entry in page["entries"].as_array().expect("a list") {
+            let revision = entry["mod_revision"].as_i64().expect("a revision");
+            let version = json!({ "key": b64("a"), "revision": revision });
+            let value = ui_server.call("value", version).await["source"].as_str().map(String::from);
+            assert_eq!(value.is_none(), entry["deleted"] == true, "{entry}");
+            changes.push((revision, value));
+        }
+        if page["next"].is_null() {
+            return (changes, page["end"].clone());
+        }
+        request["revision"] = page["next"].clone();
+    }
 }
 
 #[test]
@@ -139,15 +158,12 @@ fn a_secret_is_sent_only_on_request() {
         client.put("config", "moved to the vault").await.expect("a put");
         let mut request = json!({ "key": b64("config"), "revision": 2 });
         let hidden = ui_server.call("value", request.clone()).await;
-        assert!(
-            hidden["hidden"].is_string() && !hidden.to_string().contains("hunter2"),
-            "{hidden}"
-        );
+        assert!(hidden["hidden"] == true && !hidden.to_string().contains("hunter2"), "{hidden}");
         request["reveal"] = true.into();
         let value_response = ui_server.call("value", request).await;
         assert_eq!(
             json!([value_response["hidden"], value_response["source"]]),
-            json!([null, "password=hunter2"])
+            json!([false, "password=hunter2"])
         );
     });
 }
@@ -162,7 +178,12 @@ fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
         let leases = ui_server.call("leases", json!({})).await;
         assert_eq!(field_of_each(&leases["leases"], "granted_ttl"), json!([600]));
 
-        let lease = json!({ "id": leases["leases"][0]["id"] });
+        let mut lease = ui_server.call("lease", json!({ "id": leases["leases"][0]["id"] })).await;
+        let unseen =
+            json!({ "key": b64("b"), "value": "", "mod_revision": 0, "lease": lease["id"] });
+        ui_server.call("put", unseen).await;
+        assert_eq!(ui_server.call("revoke", lease.clone()).await["error"]["code"], "conflict");
+        lease = ui_server.call("lease", lease).await;
         assert_eq!(ui_server.call("revoke", lease.clone()).await, json!({}));
         assert!(client.get("a").await.expect("a range").kvs.is_empty());
         assert_eq!(ui_server.call("revoke", lease).await["error"]["code"], "not_found");

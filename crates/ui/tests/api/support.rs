@@ -29,6 +29,7 @@ pub(crate) fn options() -> ui::Options {
         write: true,
         manage_users: false,
         user: None,
+        anonymous: None,
         timeout: PATIENCE,
         report: |_| (),
     }

@@ -42,6 +42,30 @@ fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
 }
 
 #[test]
+fn the_writes_in_the_history_include_deleted_keys_and_no_compacted_ones() {
+    run_with_ui(async |ui_server, client| {
+        for _ in 0..30 {
+            client.put("/hot", "").await.expect("a put");
+        }
+        let compacted = revision(&client).await;
+        client.compact(compacted, true).await.expect("a compaction");
+        for prefix in ["/a-queue/", "/queue/", "/kept/"] {
+            fill(&client, prefix, 10).await;
+        }
+        for prefix in ["/a-queue/0", "/queue/00001"] {
+            client.delete(prefix).prefix().await.expect("a deletion");
+        }
+        let request = json!({ "prefix": b64("/"), "depth": 1, "history": true });
+        let usage = ui_server.call("usage", request).await;
+        let by_writes = |field| field_of_each(&usage["by_writes"], field);
+        assert_eq!(by_writes("text"), json!(["/a-queue/", "/queue/", "/kept/", "/hot"]));
+        assert_eq!(by_writes("writes"), json!([20, 11, 10, 1]));
+        assert_eq!(by_writes("keys"), json!([0, 9, 10, 1]));
+        assert_eq!(usage["writes_since"], compacted);
+    });
+}
+
+#[test]
 fn writes_during_the_scan_do_not_count_and_a_compaction_is_explained() {
     run(1, async |cluster| {
         let client = connect(cluster).await;
@@ -57,7 +81,8 @@ fn writes_during_the_scan_do_not_count_and_a_compaction_is_explained() {
                 }
                 reports.push((done, total));
             };
-            let request = ui::usage::Request { prefix: "".into(), depth: 1, rows: 5 };
+            let request =
+                ui::usage::Request { prefix: "".into(), depth: 1, rows: 5, history: false };
             (ui::usage::measure(&client, PATIENCE, None, &request, progress).await, reports)
         };
         let (usage, reports) = measure(false).await;

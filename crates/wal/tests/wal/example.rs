@@ -4,45 +4,16 @@
 #[expect(dead_code, reason = "its main uses the real disk")]
 mod counter;
 
-use std::io::ErrorKind;
-
 use counter::{Member, encode};
-use platform::{Fault, MemDisk, Survival};
+use platform::MemDisk;
 use raft::{ConfState, Entry, Message, MessageType, Snapshot, SnapshotMetadata, Storage};
+use testkit::power_failures::fail_everywhere;
 
 /// Runs the example, and returns the results of its reads.
 fn run(disk: &MemDisk) -> Vec<u64> {
     let mut reads = Vec::new();
     counter::run(disk, |_, counter| reads.push(counter)).expect("the disk works");
     reads
-}
-
-/// Lets `work` fail at each disk operation in turn. Calls `check` with what `work` has put out
-/// until then, and with the disk after a power failure that keeps none, all or some of the unsynced
-/// changes. The last power failure comes after `work` has succeeded.
-fn fail_everywhere<T>(
-    partial_failures: u32,
-    work: impl Fn(&MemDisk, &mut Vec<T>) -> counter::Result,
-    check: impl Fn(MemDisk, &[T]),
-) {
-    let mut random = 1_u64;
-    let mut draw = |bound| {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (random >> 33) % bound
-    };
-    for after in 0.. {
-        let disk = MemDisk::new();
-        disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
-        let mut output = Vec::new();
-        let result = work(&disk, &mut output);
-        let partial = (0..partial_failures).map(|_| Survival::Some);
-        for survival in partial.chain([Survival::Nothing, Survival::All]) {
-            check(disk.crashed_with(survival, &mut draw), &output);
-        }
-        if disk.failures() == 0 {
-            return result.expect("the disk works");
-        }
-    }
 }
 
 #[test]
@@ -112,7 +83,7 @@ fn a_follower_keeps_all_that_it_has_acknowledged() {
                 member.handle_ready(network)?;
             }
             assert_eq!(network.last().map(|response| response.index), Some(100));
-            Ok(())
+            counter::Result::Ok(())
         },
         |disk, responses| {
             let member = Member::start(disk, 2, &[]).expect("it restarts");

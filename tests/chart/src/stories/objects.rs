@@ -25,6 +25,11 @@ pub(super) fn run(ns: &Namespace, page: &mut Page, _: &Options) -> Result {
         fs::write(ns.dir.join("page.yaml"), page.yaml(heading)?)?;
         ns.shell(&format!("{} | {DRY_RUN}", render("--values=page.yaml")))?;
     }
+    let production = render("--values=charts/quorate/values-production.yaml");
+    expect_text(
+        &ns.shell(&format!("{production} | {DRY_RUN}"))?,
+        "cronjob.batch/demo-quorate-verify",
+    )?;
     let rest = render(&values::file("rest"));
     ns.shell(&format!("{rest} | {DRY_RUN}"))?;
 

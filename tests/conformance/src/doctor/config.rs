@@ -28,7 +28,7 @@ use Settings::{File, Flags, Variables};
 
 /// The settings, the doctor's exit code, and texts in its findings. Certificates are in `../tls`.
 #[rustfmt::skip]
-const CASES: [(Settings, i32, &[&str]); 25] = [
+const CASES: [(Settings, i32, &[&str]); 27] = [
     (Flags("--snapshot-count 10000"), 0, &[]),
     (Flags("--enable-v2 --experimental-initial-corrupt-check=true --logger zap --proxy off"), 2, &["--enable-v2", "the v2 API is gone"]),
     (Flags("--enable-v2=false --experimental-initial-corrupt-check=true --proxy off"), 0, &[]),
@@ -45,6 +45,8 @@ const CASES: [(Settings, i32, &[&str]); 25] = [
     (Flags("--auto-compaction-mode=revision --auto-compaction-retention=5m"), 2, &["is a duration"]),
     (File("", "--client-cert-auth"), 2, &["would be ignored"]),
     (Flags("--max-cluster-version=3.4"), 2, &["--max-cluster-version must be"]),
+    (Flags("--access-log=../tls/server.crt/access.log"), 2, &["cannot open the access log"]),
+    (Flags("--log-outputs=missing/etcd.log"), 2, &["cannot open the log"]),
     (Flags("--join"), 2, &["--join needs --self-heal"]),
     (Flags("--backend-bbolt-freelist-type=array"), 1, &["has no effect"]),
     (Variables("# a comment\nETCD_SNAPSHOT_COUNT=\"10000\"\nOTHER=1\n"), 0, &[]),

@@ -1,5 +1,6 @@
 //! Healthy clusters, and members whose data differs.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -12,7 +13,7 @@ use super::fixture::{Fixture, Report, WAIT, text};
 use crate::mixed::altered::alter;
 
 /// All checks but those of certificates.
-const CHECKS_WITHOUT_TLS: usize = 15;
+const CHECKS_WITHOUT_TLS: usize = 19;
 
 /// A busy machine can make a cluster slow, which the doctor rightly reports. So there are several
 /// attempts.
@@ -26,10 +27,16 @@ pub(super) fn healthy(fixture: &mut Fixture) -> Result {
         .or_else(|_| attempt(["g", "h", "i"]))
 }
 
-/// An unsafe release is reported even if it is allowed.
+/// An unsafe release is reported even if it is allowed, and so are the missing protections.
 fn is_clean(fixture: &Fixture, report: &Report) -> bool {
+    let findings = report.list("findings").iter();
+    let (gaps, others): (Vec<_>, Vec<_>) =
+        findings.partition(|finding| ["backup", "protection"].contains(&text(finding, "check")));
+    let has_gap = |check: &str| gaps.iter().any(|finding| finding["check"] == check);
     report.code == 0
-        && match report.list("findings") {
+        && has_gap("backup")
+        && has_gap("protection")
+        && match others[..] {
             [] => !fixture.is_unsafe(),
             [only] => fixture.is_unsafe() && recommends_upgrade(only, "info"),
             _ => false,
@@ -45,9 +52,13 @@ fn recommends_upgrade(finding: &Value, severity: &str) -> bool {
 fn expect_no_findings(fixture: &mut Fixture) -> Result {
     fixture.retry("put key value")?;
     // The first RTT is measured some seconds after the start.
-    let report =
-        fixture.expect("all checks run", |report| report.list("not_checked").len() == 2)?;
-    let checks = report.list("passed").len() + report.list("findings").len();
+    // etcd does not review its settings, which two checks need.
+    let unreviewed = if fixture.is_etcd() { 2 } else { 0 };
+    let report = fixture
+        .expect("all checks run", |report| report.list("not_checked").len() == 2 + unreviewed)?;
+    let with_findings: BTreeSet<_> =
+        report.list("findings").iter().map(|finding| text(finding, "check")).collect();
+    let checks = report.list("passed").len() + with_findings.len() + unreviewed;
     fixture.case(
         "at rest",
         report.require(is_clean(fixture, &report) && checks == CHECKS_WITHOUT_TLS),

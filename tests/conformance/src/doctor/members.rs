@@ -45,7 +45,7 @@ pub(super) fn settings(fixture: &mut Fixture) -> Result {
     )?;
 
     fixture.endpoints = members.each_ref().map(Member::client_url).join(",");
-    for index in [0, 1, 2, 0, 1, 2] {
+    for index in [0, 1, 2, 0, 1, 2, 0, 1] {
         fixture.retry(&format!("move-leader {:x}", fixture.id(index)?))?;
     }
     fixture.expect_finding("elections", "warning", "the leader changes often")?;

@@ -19,7 +19,6 @@ pub(super) fn sample_file(_: &mut Reader<'_>, machines: &Machines) -> Result {
         "m1",
         r#"sed -E 's/^#([a-z]|  [a-z#])/\1/' contrib/etcd.conf.yml | sudo tee /etc/etcd/etcd.conf.yml > /dev/null
         echo 'DAEMON_ARGS="--config-file /etc/etcd/etcd.conf.yml"' | sudo tee /etc/default/etcd
-        sudo install -d -o etcd /var/log/etcd
         sudo systemctl restart etcd"#,
     )?;
     machines.admin(

@@ -4,7 +4,7 @@
 use super::check_cluster;
 use crate::Result;
 use crate::machines::{MEMBERS, Machines, contains};
-use crate::prometheus::{await_alert, await_no_alert};
+use crate::prometheus::{await_alert, await_no_alert, await_series};
 use crate::reader::Reader;
 
 const RUNBOOKS: &str = "tasks/runbooks.md";
@@ -99,6 +99,7 @@ pub(super) fn auto_free(reader: &mut Reader<'_>, machines: &Machines) -> Result 
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow_with("tasks/auto-free.md", "Prevent NOSPACE with auto-free", &[("5m", "1s")])?;
     check_cluster(machines)?;
+    await_series(machines, "etcd_server_auto_free_disk_full == 0")?;
     // The next step needs a small database, and the members free only as much as they must.
     machines.admin("etcdctl settings set --cluster auto-free-retention=0")?;
     machines.admin("etcdctl del /large/one")?;
@@ -261,7 +262,11 @@ pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -
         "Renew expiring or expired TLS certificates",
         &[("-days 365", "-days 1")],
     )?;
-    await_alert(machines, "EtcdCertificateExpires")?;
+    // A certificate for one day is not due yet. Both metrics of the alerts follow the new files.
+    await_series(
+        machines,
+        "etcd_tls_certificate_expiration_timestamp_seconds - time() < 86400 and etcd_tls_certificate_lifetime_seconds == 86400",
+    )?;
 
     reader.follow(RENEW, "Renew expiring or expired TLS certificates")?;
 

@@ -183,13 +183,25 @@ fn watchers_are_created_in_order_and_resume_after_their_last_event() {
     simulated.expect("--\ncreate a from 16");
 }
 
+/// etcd registers a watcher first, and then reads the revision for its response. The writes in
+/// between precede that response, and so the return of `watch`.
 #[test]
-fn a_watcher_without_events_resumes_from_its_creation() {
-    let mut simulated = SimulatedStream::default();
-    simulated.watch("a", 0);
-    simulated.created(0, 10);
-    simulated.broken();
-    simulated.expect("create a from 0\n--\ncreate a from 11");
+fn a_watch_of_new_events_begins_after_the_revision_of_its_creation() {
+    for is_broken in [false, true] {
+        let mut simulated = SimulatedStream::default();
+        simulated.watch("a", 0);
+        simulated.created(0, 10);
+        simulated.expect("create a from 0");
+        if is_broken {
+            simulated.broken();
+            simulated.created(0, 12);
+            simulated.expect("--\ncreate a from 11");
+        } else {
+            simulated.events(0, false, &[9, 10]);
+        }
+        simulated.events(0, false, &[11, 12]);
+        simulated.expect("  0: [11, 12]");
+    }
 }
 
 #[test]
@@ -400,4 +412,57 @@ fn a_rejection_ends_the_right_watcher_even_if_it_overtakes_other_responses() {
     simulated.created(5, 10);
     simulated.events(5, false, &[11]);
     simulated.expect("create e from 1\n  3: etcdserver: permission denied\n  4: [11]");
+}
+
+/// A stream with one watcher, on which progress is requested before a watcher of the past.
+fn progress_before_second_watcher() -> SimulatedStream {
+    let mut simulated = SimulatedStream::default();
+    simulated.watch("a", 0);
+    simulated.created(0, 10);
+    simulated.command(Command::Progress);
+    simulated.watch("b", 1);
+    simulated.created(1, 10);
+    simulated.expect("create a from 0\nprogress\ncreate b from 1");
+    simulated
+}
+
+#[test]
+fn progress_that_was_requested_before_a_watcher_does_not_cover_it() {
+    let mut simulated = progress_before_second_watcher();
+    simulated.response(response(-1, 10));
+    simulated.events(1, false, &[2, 3]);
+    simulated.expect("  0: progress 10\n  1: [2, 3]");
+    simulated.command(Command::Progress);
+    simulated.response(response(-1, 10));
+    simulated.expect("progress\n  0: progress 10\n  1: progress 10");
+
+    let mut simulated = progress_before_second_watcher();
+    simulated.response(response(-1, 10));
+    simulated.broken();
+    simulated.created(0, 10);
+    simulated.expect("  0: progress 10\n--\ncreate a from 11\ncreate b from 1");
+}
+
+#[test]
+fn progress_reaches_a_watcher_although_the_server_has_ignored_an_earlier_request() {
+    // The response could be that to the first request, so the client asks again.
+    let mut simulated = progress_before_second_watcher();
+    simulated.command(Command::Progress);
+    simulated.response(response(-1, 10));
+    simulated.expect("progress\nprogress\n  0: progress 10");
+    simulated.response(response(-1, 10));
+    simulated.expect("  0: progress 10\n  1: progress 10");
+
+    // A response to the first request would have come before these events.
+    let mut simulated = progress_before_second_watcher();
+    simulated.events(1, false, &[2]);
+    simulated.command(Command::Progress);
+    simulated.response(response(-1, 10));
+    simulated.expect("  1: [2]\nprogress\n  0: progress 10\n  1: progress 10");
+
+    // It would not have a later revision than the watcher's creation.
+    let mut simulated = progress_before_second_watcher();
+    simulated.command(Command::Progress);
+    simulated.response(response(-1, 11));
+    simulated.expect("progress\n  0: progress 11\n  1: progress 11");
 }

@@ -27,8 +27,9 @@ const LONG: &str =
     "Checks whether quorate would start with a member's flags, environment, configuration
 file, systemd unit, pod or process, and reports what to change. Nothing is started or written.
 
-Run it on the member's machine, as its user and in its working directory, since the
-certificates are read. This shell's environment applies only to flags and --config-file.
+Run it on the member's machine, as its user and in its working directory, since it reads
+the certificates and checks the permissions of the data and the logs. With --unit, root
+takes on the unit's user. This shell's environment applies only to flags and --config-file.
 
 The exit code is 2 if the server would not start, 1 if it would start with warnings,
 3 if the settings could not be checked, and otherwise 0.
@@ -51,7 +52,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         run_server_check(session).map_err(super::with_unknown_code)?;
     let mut findings: Vec<Finding> = problems.iter().map(finding).collect();
     findings.sort_by_key(|finding| finding.severity != Severity::Critical);
-    let reason = "only a start shows whether the data, the ports, the log files and the other members can be used";
+    let reason = "only a start shows whether the contents of the data, the ports and the other members can be used";
     let report = Report {
         passed: if findings.is_empty() { vec![CHECK] } else { Vec::new() },
         findings,

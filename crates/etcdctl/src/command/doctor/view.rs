@@ -1,6 +1,6 @@
 //! A report as text.
 
-use doctor::{Finding, Report, Severity};
+use doctor::{Check, Finding, Report, Severity};
 
 use crate::terminal::{Colorizer, Style};
 
@@ -65,7 +65,14 @@ pub(super) fn summary(report: &Report) -> String {
         ([0, 0, 0], false) => "The state is unknown: not all checks could be made.".to_owned(),
         ([critical, warning, info], _) => {
             let suffix = if is_complete { "" } else { " Not all checks could be made." };
-            format!("Findings: {critical} critical, {warning} warning, {info} info.{suffix}")
+            let protections = [Check::Protection, Check::Backup].map(Check::name);
+            // The report of a backup that is current and verified has no remedy.
+            let mut findings = report.findings.iter().filter(|finding| !finding.remedy.is_empty());
+            let has_gap = findings.any(|finding| protections.contains(&finding.check));
+            let verdict = if has_gap { " The cluster is not fully protected." } else { "" };
+            format!(
+                "Findings: {critical} critical, {warning} warning, {info} info.{verdict}{suffix}"
+            )
         }
     }
 }

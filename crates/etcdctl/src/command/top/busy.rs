@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::Member;
-use super::selection::Sort;
+use super::selection::{Screen, Sort};
 use crate::debug_endpoint::{self, DebugEndpoint};
 
 const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
@@ -21,6 +21,8 @@ const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
     bytes_max: 4 << 20,
     alternative: "only the overview works with it",
 };
+
+const DISABLED: &str = "counts no requests, because it runs with --enable-hot-spots=false";
 
 /// The length of a member's rankings. Below that rank, a merged ranking would have gaps.
 const RANKING_LENGTH: usize = 20;
@@ -107,6 +109,9 @@ struct LeaseCounts {
 #[derive(Debug, Deserialize)]
 struct Page {
     member_id: String,
+    /// Whether the member counts no requests. It still counts its watchers and leases.
+    #[serde(default)]
+    disabled: bool,
     window_seconds: f64,
     total: Load,
     keys: Rankings,
@@ -152,9 +157,11 @@ impl LoadByName {
 /// The hot spots of all members. Its lists begin with the largest.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// The number of members whose statistics are included.
-    pub(super) responding: usize,
+    /// The number of members that have responded.
+    responding: usize,
     failures: Vec<Failure>,
+    /// Those of the responding members that count no requests.
+    disabled: Vec<Failure>,
     /// The longest window of a member.
     window_seconds: f64,
     total: Load,
@@ -180,6 +187,17 @@ async fn query(Member { endpoint, client, .. }: Member) -> (String, Result<Page,
 }
 
 impl Report {
+    /// The number of members whose statistics a screen includes.
+    pub(super) fn responding(&self, screen: Screen) -> usize {
+        self.responding + self.failures.len() - self.failures(screen).len()
+    }
+
+    /// The endpoints that a screen lacks.
+    fn failures(&self, screen: Screen) -> Vec<&Failure> {
+        let shows_requests = !matches!(screen, Screen::Watchers | Screen::Leases);
+        self.failures.iter().chain(self.disabled.iter().filter(|_| shows_requests)).collect()
+    }
+
     fn merge(responses: Vec<(String, Result<Page, String>)>) -> Self {
         let mut report = Self::default();
         let mut member_ids = BTreeSet::new();
@@ -196,6 +214,10 @@ impl Report {
             // A member with several client URLs counts once.
             if !member_ids.insert(response.member_id) {
                 continue;
+            }
+            if response.disabled {
+                let error = DISABLED.to_owned();
+                report.disabled.push(Failure { endpoint: endpoint.clone(), error });
             }
             report.window_seconds = report.window_seconds.max(response.window_seconds);
             report.total.add(response.total);

@@ -30,7 +30,15 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     };
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
-    let target = session.resolve(&catalog, at)?;
+    let target = session.resolve(&catalog, at).map_err(|failure| match (scope, at) {
+        (Scope::NextRevision, PointSpec::Revision(before)) => {
+            let undone = before + 1;
+            let context = format!("undoing revision {undone} needs the revision before it");
+            let own_failure = session.resolve(&catalog, PointSpec::Revision(undone)).err();
+            own_failure.unwrap_or_else(|| Failure::context(&context)(failure))
+        }
+        _ => failure,
+    })?;
     let restore = session.wait(PrefixRestore::prepare(&session.store, &target, &options))?;
     let report = |difference: &Difference| write_difference(&session, out, difference);
     let (previewed_revision, counts) = if input.bool("apply") {

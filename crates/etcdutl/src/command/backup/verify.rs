@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backup::{Catalog, Error, PointSpec, RestoreReport, format_time};
+use backup::{Catalog, Error, PointSpec, RestoreReport, VerificationKind, format_time};
 use cobra::Input;
 use serde_json::json;
 
@@ -19,10 +19,18 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     }
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
-    match at {
-        Some(at) => restore(&session, &catalog, at, out),
-        None => read_all(&session, &catalog, out),
+    let (kind, result) = match at {
+        Some(at) => (VerificationKind::Restore, restore(&session, &catalog, at, out)),
+        None => (VerificationKind::Objects, read_all(&session, &catalog, out)),
+    };
+    // One timeline or an earlier point says nothing about the backup as a whole.
+    let is_whole = input.uint("timeline") == 0 && matches!(at, None | Some(PointSpec::Latest));
+    if is_whole
+        && let Err(error) = session.runtime.block_on(kind.record(&session.store, result.is_ok()))
+    {
+        log::warn(&format!("the alerts and the doctor will not learn this result: {error}"), &[]);
     }
+    result
 }
 
 fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {

@@ -9,6 +9,7 @@ use platform::{Disk, Open, OsDisk};
 use replica::DIR_MODE;
 use replica::data_dir::DataDir;
 
+use super::old_revision::OldRevision;
 use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
 use crate::command::{path_flag, quoted};
 use crate::database::LockTimeout;
@@ -72,6 +73,11 @@ impl Destination {
         };
         destination.check_wal_dir()?;
         Ok(destination)
+    }
+
+    /// The revision of the data that will be set aside, if it can be read.
+    pub(super) fn old_revision(&self) -> Option<OldRevision> {
+        self.old_data_dir.as_ref()?.revision()
     }
 
     fn check_wal_dir(&self) -> Result {
@@ -201,9 +207,12 @@ fn find_data(dir: &Path, wal_dir: &Path) -> Option<String> {
     entries.find_map(|entry| match entry {
         Err(error) => Some(unreadable(error)),
         Ok(entry) if belongs_to_volume(&entry) => None,
-        Ok(entry) if leads_to(&entry, wal_dir) => find_data(&entry.path(), wal_dir),
+        Ok(entry) if leads_to(&entry, wal_dir) && find_data(&entry.path(), wal_dir).is_none() => {
+            None
+        }
         Ok(entry) => Some(format!(
-            "{} may hold data; move it away, or choose another directory",
+            "{} may hold data, such as {}; move its contents away, or choose another directory",
+            quoted(dir),
             quoted(&entry.path())
         )),
     })

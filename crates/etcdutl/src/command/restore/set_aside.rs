@@ -16,6 +16,7 @@ use replica::DIR_MODE;
 use replica::data_dir::MEMBER;
 use replica::survey::{Access, Locked};
 
+use super::old_revision::OldRevision;
 use crate::command::quoted;
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -85,6 +86,11 @@ impl OldDataDir {
     /// The data directory that the restore is written to.
     pub(super) fn new_dir(&self) -> PathBuf {
         self.dir.join("new")
+    }
+
+    /// The revision of the old data, if it can be read.
+    pub(super) fn revision(&self) -> Option<OldRevision> {
+        OldRevision::read(self.locks.as_ref()?.survey())
     }
 
     /// Moves the old data aside, and the restore to its place.

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use cluster::Cluster;
 use platform::OsDisk;
-use platform::fs;
+use platform::fs::{self, Stat as _};
 use raft::Entry;
 use replica::boot::apply_entries;
 use replica::data_dir::DataDir;
@@ -17,37 +17,53 @@ use replica::survey::{Refusal, Survey};
 
 use crate::database::{Database, LockTimeout};
 use crate::failure::{Failure, Result};
+use crate::snapshot_file::Backup;
 use crate::{log, progress};
 
-const ADVICE: &str = "To restore the database without those writes, copy it out of its data \
+const ADVICE: &str = "To restore the database without those writes, copy it to an empty \
                       directory, and restore the copy.";
 
-/// The entries that follow `database`, if `path` is in a data directory with a WAL. The lock of
-/// the database keeps members from starting there.
-pub(super) fn read(path: &Path, database: &bolt::ReadTx) -> Result<Vec<Entry>> {
+/// The entries that follow `backup`, if it is a member's database or a copy of one, and a WAL is
+/// beside `path`.
+pub(super) fn read(path: &Path, backup: &Backup<'_>) -> Result<Vec<Entry>> {
     let resolved = fs::canonicalize(path).map_err(Failure::disk("stat", path))?;
     // The database, or its directory, may be a link to another volume.
-    let Some(dir) = data_dir_of(path).or_else(|| data_dir_of(&resolved)) else {
+    let paths = [path, &resolved];
+    // A member's database may still end with the hash of the snapshot that it began as.
+    if backup.has_hash() && !paths.iter().any(|path| path.ends_with("snap/db")) {
+        return Ok(Vec::new());
+    }
+    let Some(dir) = paths.into_iter().find_map(files_with_wal) else {
+        let message = "no WAL is beside this database, so writes that only the member's WAL has \
+                       are not restored";
+        log::warn(message, &[]);
         return Ok(Vec::new());
     };
     let refuse = |problem: String| {
         let message = "the WAL beside the database may have later writes, but cannot be applied";
         Failure::new(format!("{message}: {problem}")).with_advice(ADVICE)
     };
-    match Survey::with_database(&dir, Ok(Some(database.clone()))).verdict() {
+    match Survey::with_database(&dir, Ok(Some(backup.database.clone()))).verdict() {
         Ok(accepted) => accepted.unapplied_entries().map_err(|received| {
             let received = received.display();
             refuse(format!("it continues the snapshot {received}, which has later data"))
         }),
-        Err(Refusal::LostWal { .. }) => {
-            let message = "no WAL is beside this database, so writes that only the member's WAL \
-                           has are not restored";
-            log::warn(message, &[]);
-            Ok(Vec::new())
-        }
         Err(Refusal::Ahead { .. } | Refusal::NeedsEtcd { .. }) => Ok(Vec::new()),
         Err(refusal) => Err(refuse(refusal.to_string())),
     }
+}
+
+/// The files around a database of any name, if they include a WAL: that of the member in whose
+/// `snap` it is, or else one in `wal` or in its own directory.
+fn files_with_wal(database: &Path) -> Option<DataDir<OsDisk>> {
+    let parent = database.parent()?;
+    let with_wal_in = |wal_dir: &Path| DataDir::new(OsDisk, parent, Some(wal_dir));
+    let mut layouts =
+        data_dir_of(&parent.join("db")).into_iter().chain([with_wal_in(&parent.join("wal"))]);
+    // A WAL directory that cannot be listed may have a WAL.
+    layouts
+        .find(|dir| dir.wal_dir.is_directory() && dir.has_wal().unwrap_or(true))
+        .or_else(|| Some(with_wal_in(parent)).filter(|dir| dir.has_wal().unwrap_or(false)))
 }
 
 /// The files around a `snap/db`, also if the directory `member` was renamed.

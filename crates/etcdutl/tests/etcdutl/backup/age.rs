@@ -177,8 +177,10 @@ fn a_takeover_or_restart_with_the_same_retention_prunes_at_once() {
         wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
         backup_process
     };
-    start("taking over").stop();
+    let spare = setup.follow(&format!("--keep 7d {listen}"), "waiting as a spare");
     drop(first);
+    wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
+    spare.stop();
     drop(start("following"));
     start("following");
 }

@@ -146,8 +146,10 @@ fn misplaced_stores_and_unix_times_get_advice() {
 #[test]
 fn a_backup_process_that_takes_over_does_not_prune_at_once() {
     let setup = Setup::new();
-    let _first = setup.record_two_bases();
-    let second = setup.follow("--keep 0s --merge-after 0s", "removes nothing for an hour");
+    let first = setup.record_two_bases();
+    let second = setup.follow("--keep 0s --merge-after 0s", "the retention differs");
+    drop(first);
+    second.wait_for_log("removes nothing for an hour");
     // The first prune would begin together with the first merge.
     second.wait_for_log("merged segments");
     setup.assert_restorable(2);

@@ -21,7 +21,7 @@ pub(crate) fn http_get(address: &str, path: &str) -> String {
         .expect("a response")
 }
 
-fn metric(address: &str, name: &str) -> f64 {
+pub(crate) fn metric(address: &str, name: &str) -> f64 {
     let text = http_get(address, "/metrics");
     let prefix = format!("etcd_backup_{name} ");
     text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect(name)

@@ -1,4 +1,4 @@
-//! Times as people and the program `date` write them.
+//! Restore points: times as people and the program `date` write them, and the printed flags.
 
 use std::process::Command;
 
@@ -40,4 +40,12 @@ fn now_is_the_newest_revision_and_the_future_is_called_that() {
     setup.fails_with("restore --at @9000000000 --tolerance 100000d", "is in the future: it is now");
     let (code, out, log) = setup.run("history --to @9000000000");
     assert!(code == 0 && out.lines().count() == 2 && log.contains("in the future"), "{log}");
+}
+
+#[test]
+fn the_flags_for_the_other_members_repeat_an_explicit_bump() {
+    let setup = Setup::new();
+    setup.back_up("", 2..=3);
+    let flags = setup.succeeds("restore --data-dir bumped --bump-revision=7");
+    assert!(flags.ends_with(" --bump-revision 7\n"), "{flags}");
 }

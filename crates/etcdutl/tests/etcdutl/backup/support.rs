@@ -105,6 +105,7 @@ impl Setup {
             data_dir: self.dir.join(data_dir),
             listen_peer_urls: url("127.0.0.1:0"),
             listen_client_urls: url(&self.endpoint),
+            advertise_client_urls: url(&self.endpoint),
             unsafe_no_fsync: true,
             bcrypt_cost: 4,
             front_door_threads: 1,
@@ -254,8 +255,12 @@ impl BackupProcess {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    pub(crate) fn signal(&self, which: Signal) {
+        signal(&self.child.0, which).expect("a signal");
+    }
+
     pub(crate) fn stop(mut self) {
-        signal(&self.child.0, Signal::TERM).expect("a signal");
+        self.signal(Signal::TERM);
         assert!(exit_status(&mut self.child.0).success(), "{}", self.log());
     }
 }

@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use api::etcdserverpb::{InternalRaftRequest, PutRequest};
 use platform::{Disk as _, OsDisk};
 
 use super::{DB, TestDir};
@@ -83,4 +84,29 @@ fn a_member_whose_wal_may_be_elsewhere_is_not_set_aside() {
     assert_eq!(names(&test_dir, "data"), ["member"]);
     fs::create_dir(log).expect("a folder");
     test_dir.succeeds(RESTORE);
+}
+
+#[test]
+fn a_restore_does_not_reuse_the_revisions_of_the_old_data() {
+    let test_dir = TestDir::new("set-aside-revisions");
+    let is_refused = |flags: &str, bump: &str| {
+        let before = names(&test_dir, "data");
+        let advice = format!("all members with --bump-revision={bump}.");
+        test_dir.fails_with(&format!("{RESTORE}{flags}"), &advice);
+        assert_eq!(names(&test_dir, "data"), before);
+    };
+    // A restore that was never used can be repeated.
+    test_dir.succeeds(RESTORE);
+    test_dir.succeeds(RESTORE);
+
+    // Only the WAL has this write.
+    let put = PutRequest { key: "late".into(), ..Default::default() };
+    test_dir.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
+    is_refused("", "2000000000");
+    is_refused(" --bump-revision=1000000001", "2000000000");
+    test_dir.succeeds(&format!("{RESTORE} --bump-revision=2000000000"));
+    is_refused("", "3000000000");
+
+    test_dir.succeeds(&format!("{RESTORE} --bump-revision=0"));
+    assert!(test_dir.succeeds(&format!("snapshot status {DB}")).contains(", 101, 100, "));
 }

@@ -31,6 +31,13 @@ fn applied() -> Event {
     Event::Applied { index: 3, conf_changes: Vec::new(), snapshot: None }
 }
 
+/// Like [`applied`], for a log with this change at `index`.
+fn applied_change(index: u64, change_type: ConfChangeType) -> Event {
+    let change = change(change_type).decode_conf_change().expect("well-formed");
+    let conf_changes = vec![(index, change.expect("a change"))];
+    Event::Applied { index: 3, conf_changes, snapshot: None }
+}
+
 /// The number of membership changes that enter the log. None may be passed on.
 fn logged_changes(mut leader: Replica, events: Vec<Event>) -> usize {
     let mut effects = Vec::new();
@@ -98,12 +105,14 @@ fn a_change_waits_behind_a_committed_one_for_as_long_as_its_client() {
             let mut leader = changing_leader(is_committed);
             run(&mut leader, event);
             wait(&mut leader, ticks);
-            let events = if is_committed { vec![applied()] } else { Vec::new() };
+            let applied = applied_change(3, ConfChangeType::UpdateNode);
+            let events = if is_committed { vec![applied] } else { Vec::new() };
             assert_eq!(logged_changes(leader, events), expected, "{is_committed} {ticks} {kind}");
         }
     }
     let removal = || change(ConfChangeType::RemoveNode);
-    assert_eq!(logged_changes(new_leader(removal()), vec![forward(removal()), applied()]), 1);
+    let events = vec![forward(removal()), applied_change(2, ConfChangeType::RemoveNode)];
+    assert_eq!(logged_changes(new_leader(removal()), events), 1);
 }
 
 #[test]

@@ -180,12 +180,22 @@ impl Leader {
         Some(out.lease_requests.pop().map_or(applied, Event::LeaseRequests))
     }
 
+    /// Commits and applies the removal of each follower, which acknowledges nothing else.
     fn remove_followers(&mut self) {
-        let index = self.replica.applied();
-        let change_type = ConfChangeType::RemoveNode;
-        let removal = |node_id| ConfChange { change_type, node_id, ..ConfChange::default() };
-        let conf_changes = [2, 3].map(|id| (index, removal(id).to_v2())).into();
-        self.run(Event::Applied { index, conf_changes, snapshot: None });
+        self.is_apply_stalled = true;
+        for node_id in [2, 3] {
+            let change_type = ConfChangeType::RemoveNode;
+            let change = ConfChange { change_type, node_id, ..ConfChange::default() };
+            let conf_changes = vec![(self.replica.applied() + 1, change.to_v2())];
+            let proposal = ConfProposal { change, needs_ready_learner: false };
+            self.run(Event::ProposeConfChange(proposal));
+            let index = conf_changes[0].0;
+            self.run(Event::Peer(Message { index, ..from(3, MessageType::AppResp, 2) }));
+            // The applier knows no members, so it would reject the change.
+            self.apply_next().expect("the change is committed");
+            self.run(Event::Applied { index, conf_changes, snapshot: None });
+        }
+        self.is_apply_stalled = false;
     }
 
     fn resume_apply(&mut self) {

@@ -39,6 +39,7 @@ async fn report(shared: &Shared) -> Result<Value, Error> {
     let leases = count_leases(shared).await;
     let mut report = hot_spots.await.map_err(|_| Error::Stopped)?;
     report["member_id"] = cluster::hex(shared.state.member_id).into();
+    report["disabled"] = (!shared.limits.enable_hot_spots).into();
     report["watchers"] =
         watchers.records(|prefix, count| json!({"prefix": prefix, "watchers": count.owners}));
     report["leases"] = leases.records(

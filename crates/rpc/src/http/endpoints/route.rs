@@ -98,8 +98,11 @@ fn is_served(endpoint: ClientEndpoint, port: Port) -> bool {
         | ClientEndpoint::ReadyNonLearner => true,
         ClientEndpoint::Version
         | ClientEndpoint::Vars
+        | ClientEndpoint::Profile
+        | ClientEndpoint::ProfileIndex
         | ClientEndpoint::Busy
         | ClientEndpoint::Settings
+        | ClientEndpoint::Backup
         | ClientEndpoint::Standby
         | ClientEndpoint::SelfHeal => port != Port::Metrics,
     }

@@ -9,6 +9,7 @@ use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue};
 use http::{HeaderMap, StatusCode};
 
 use super::{HttpResponse, Shared};
+use crate::call::users::CREDENTIALS_BYTES_MAX;
 
 /// The response is compressed in slices of this size, so that other clients of the reactor do not
 /// wait long.
@@ -21,6 +22,7 @@ const ESCAPINGS: [&str; 4] = ["allow-utf-8", "underscores", "dots", "values"];
 pub(super) async fn handle(shared: &Shared, headers: &HeaderMap) -> HttpResponse {
     let metrics = &shared.metrics;
     metrics.promhttp_metric_handler_requests_in_flight.inc();
+    publish_budgets(shared);
     let text = metrics.render();
     let compressed = if accepts_gzip(headers) { compress(&text).await } else { None };
     metrics.promhttp_metric_handler_requests_in_flight.dec();
@@ -35,6 +37,26 @@ pub(super) async fn handle(shared: &Shared, headers: &HeaderMap) -> HttpResponse
         response.headers_mut().insert(CONTENT_ENCODING, encoding);
     }
     response
+}
+
+/// Sets the metrics of the reactors' memory budgets. Doing this here costs requests nothing.
+fn publish_budgets(shared: &Shared) {
+    let Shared { metrics, state, limits, .. } = shared;
+    let load = state.shared_load.total();
+    let budgets = [
+        ("incomplete_requests", load.incomplete_bytes, limits.incomplete_bytes_max),
+        ("unread_responses", load.unwritten_bytes, limits.unwritten_bytes_max),
+        ("queued_writes", state.proposals_memory.used_bytes(), limits.proposal_bytes_max),
+        ("pending_reads", state.reads_memory.used_bytes(), limits.proposal_bytes_max),
+        ("credentials", state.credentials_memory.used_bytes(), CREDENTIALS_BYTES_MAX),
+    ];
+    let ranges = state.range_memory.iter().flat_map(|memory| memory.budgets());
+    for (name, used, limit) in budgets.into_iter().chain(ranges) {
+        metrics.byte_budget(name).set(used, limit);
+    }
+    metrics.request_budget("rpcs").set(load.calls, limits.calls_max);
+    let keep_alives = state.shared_load.leader_requests_in_flight();
+    metrics.request_budget("keep_alives").set(keep_alives, shared.leader_requests_max);
 }
 
 /// Compresses a text in slices, and lets other tasks run between them.

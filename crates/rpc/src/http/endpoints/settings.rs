@@ -1,4 +1,4 @@
-//! `/debug/settings`: lists and changes the settings of this member.
+//! `/debug/settings`: lists, reviews and changes the settings of this member.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -41,7 +41,11 @@ pub(super) async fn handle(
         return method_not_allowed("GET, POST");
     }
     let mut decision = admin::check(shared, &head.headers, &remote).await;
-    let mut parsed = Ok(ParsedRequest { action: SettingsAction::List, force: false });
+    let action = match head.uri.query() {
+        Some("review") => SettingsAction::Review,
+        _ => SettingsAction::List,
+    };
+    let mut parsed = Ok(ParsedRequest { action, force: false });
     if head.method == Method::POST && decision.result.is_ok() {
         let body = timeout(shared.limits.request_timeout(), read_body(body)).await;
         let body = body.unwrap_or_else(|_| Err("the body has not arrived in time".to_owned()));

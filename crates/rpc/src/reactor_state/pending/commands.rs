@@ -91,13 +91,13 @@ impl Commands {
     /// Whether an RPC that can wait should query the leader now. `reactor_count` is the number of
     /// the member's reactors.
     pub(crate) fn has_capacity(&self, call: &CallInfo, link: &Link, reactor_count: usize) -> bool {
-        leader_requests_in_flight(link) < link.leader.max_capacity() / 4
+        link.state.shared_load.leader_requests_in_flight() < link.leader.max_capacity() / 4
             || self.is_within_share(call, link, reactor_count)
     }
 
     /// Whether a request of this call to the leader must be rejected.
     pub(crate) fn is_full(&self, call: &CallInfo, link: &Link, reactor_count: usize) -> bool {
-        let in_flight = leader_requests_in_flight(link);
+        let in_flight = link.state.shared_load.leader_requests_in_flight();
         let limit = link.leader.max_capacity();
         in_flight >= limit
             || (in_flight >= limit / 2 && !self.is_within_share(call, link, reactor_count))
@@ -197,9 +197,4 @@ impl Commands {
             }
         }
     }
-}
-
-/// The open requests of all reactors to the leader.
-fn leader_requests_in_flight(link: &Link) -> usize {
-    Arc::strong_count(&link.state.shared_load.leader_requests) - 1
 }

@@ -47,6 +47,12 @@ impl Observer {
         }
     }
 
+    pub(super) fn on_tick(&self, replica: &Replica) {
+        for budget in replica.memory_budgets() {
+            self.metrics.byte_budget(budget.name).set(budget.used, budget.limit);
+        }
+    }
+
     pub(super) fn on_effect(&mut self, effect: &Effect, now: Duration) {
         match effect {
             Effect::Send(message) => {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use metrics::Metrics;
+use metrics::{BudgetGauges, Metrics};
 use mvcc::watch::{Hub, Kind, Response};
 use platform::{Clock, OsClock};
 use rpc::{Inbox, ReactorMessage, State, Token, WatchInput};
@@ -47,6 +47,7 @@ pub(super) struct WatchStage {
     pub(super) is_watched: Arc<AtomicBool>,
     inboxes: Arc<[Arc<Inbox>]>,
     metrics: Arc<Metrics>,
+    pool_gauges: BudgetGauges,
 }
 
 impl WatchStage {
@@ -58,6 +59,8 @@ impl WatchStage {
         metrics: Arc<Metrics>,
     ) -> Self {
         let is_watched = Arc::default();
+        let pool_gauges = metrics.byte_budget("slow_watchers");
+        pool_gauges.set(0, hub.pool_bytes());
         Self {
             hub,
             responses: Vec::new(),
@@ -67,6 +70,7 @@ impl WatchStage {
             is_watched,
             inboxes,
             metrics,
+            pool_gauges,
         }
     }
 
@@ -150,6 +154,7 @@ impl WatchStage {
         self.metrics.debugging_mvcc_watcher_total.set(stats.watchers as i64);
         self.metrics.debugging_mvcc_slow_watcher_total.set(stats.slow_watchers as i64);
         self.metrics.debugging_mvcc_pending_events_total.set(stats.pending_events as i64);
+        self.pool_gauges.set(self.hub.borrowed_bytes(), self.hub.pool_bytes());
     }
 
     /// Records how long sending took. etcd measures each message; here, all messages of an event

@@ -57,6 +57,20 @@ fn table(screen: Screen, sort: Sort) -> String {
 }
 
 #[test]
+fn a_member_that_counts_no_requests_is_not_shown_as_idle() {
+    let mut page = response("1", "/a", 0.125);
+    page["disabled"] = true.into();
+    let report = merged([("http://a:1", Ok(page))]);
+    for screen in [Screen::Keys, Screen::Prefixes, Screen::Clients, Screen::Slowest] {
+        let text = text(&report, screen, Sort::Requests, None);
+        assert!(text.contains("from 0 of 1 members"), "{text}");
+        assert!(text.ends_with("--enable-hot-spots=false\n"), "{text}");
+    }
+    let text = text(&report, Screen::Watchers, Sort::Requests, None);
+    assert!(text.contains("from 1 of 1 members") && text.contains("/a"), "{text}");
+}
+
+#[test]
 fn loads_are_added_up_once_for_each_member() {
     let expected = "\
 busiest keys by requests, from 2 of 3 members

@@ -33,7 +33,7 @@ pub(crate) fn text(
             (title, ranking(report, selection))
         }
     };
-    let responding = report.responding;
+    let responding = report.responding(selection.screen);
     let member_count = report.responding + report.failures.len();
     let mut out =
         canvas.line(Style::Plain, &format!("{title}, from {responding} of {member_count} members"));
@@ -46,7 +46,7 @@ pub(crate) fn text(
         let line = format!("total of the last {window:.0}s: {requests} requests, {bytes}, {time}");
         out += &canvas.line(Style::Plain, &line);
     }
-    for failure in &report.failures {
+    for failure in report.failures(selection.screen) {
         out += &canvas.line(Style::Bad, &format!("{}: {}", failure.endpoint, failure.error));
     }
     match (responding, rows.len()) {
@@ -158,7 +158,7 @@ fn titles(numbers: &[&str], names: &[&str]) -> Vec<Cell> {
 /// An object with the rows of the chosen screen under its name. The rows have the fields of
 /// `/debug/busy`.
 pub(crate) fn json(report: &Report, Selection { screen, sort }: Selection) -> String {
-    let object = Object::new().raw("members", &value(&report.responding));
+    let object = Object::new().raw("members", &value(&report.responding(screen)));
     let (object, rows) = match screen {
         Screen::Slowest => (object, value(&report.slowest)),
         Screen::Watchers => (object, value(&report.watchers)),
@@ -171,7 +171,7 @@ pub(crate) fn json(report: &Report, Selection { screen, sort }: Selection) -> St
             (object, value(&loads(report, screen).0.ranking(sort)))
         }
     };
-    object.raw(screen.name(), &rows).raw("errors", &value(&report.failures)).end()
+    object.raw(screen.name(), &rows).raw("errors", &value(&report.failures(screen))).end()
 }
 
 fn value(value: &impl Serialize) -> String {
