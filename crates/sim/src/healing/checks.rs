@@ -130,28 +130,8 @@ impl World {
         {
             self.count_event(limitation);
             self.wipe_corrupted();
-            self.await_late_tied_learner();
         }
         self.run_until_condition(self.now + HEALING_TIMEOUT, "heal", Self::is_healed);
-    }
-
-    /// A learner that had no data yet gets a copy once the corrupted member is gone, and so enters
-    /// the tie. The operator acts again if a replacement then reports that it lacks a slot.
-    fn await_late_tied_learner(&mut self) {
-        let is_blocked = |world: &Self| {
-            world.nodes.iter().any(|host| matches!(host.blocker(), Some(Blocker::NoRoom(_))))
-                && (0..world.nodes.len()).any(|node| world.is_tied_learner(node))
-        };
-        self.run_until_condition(self.now + HEALING_TIMEOUT, "heal", |world| {
-            world.is_healed() || is_blocked(world)
-        });
-        if is_blocked(self) {
-            self.wipe_corrupted();
-        }
-    }
-
-    fn is_tied_learner(&self, node: usize) -> bool {
-        self.nodes[node].standing().is_tied() && !self.is_voter(node)
     }
 
     /// Whether a node must end as a member. The addition of any other may have been lost.
@@ -203,7 +183,8 @@ impl World {
     /// which cannot be promoted, and would keep the slot that a replacement needs.
     fn wipe_corrupted(&mut self) {
         for node in 0..self.nodes.len() {
-            if self.is_tied_learner(node) || self.nodes[node].has_silent_corruption() {
+            let is_tied_learner = self.nodes[node].standing().is_tied() && !self.is_voter(node);
+            if is_tied_learner || self.nodes[node].has_silent_corruption() {
                 self.wipe_disk(node);
                 self.after(0, Action::Boot(node));
             }
