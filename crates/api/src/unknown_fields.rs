@@ -50,7 +50,7 @@ const fn wire_type(kind: Kind) -> u64 {
 /// Writes zeros in the field [`FILLER_TAG`] over a field, which has at least two bytes. If a byte
 /// is left over, the last zero is padded.
 fn overwrite_with_filler(field: &mut [u8]) {
-    field.chunks_exact_mut(2).for_each(|pair| pair.copy_from_slice(&[FILLER_TAG, 0]));
+    field.as_chunks_mut().0.fill([FILLER_TAG, 0]);
     let len = field.len();
     if len % 2 == 1 {
         field[len - 2..].copy_from_slice(&[0x80, 0]);

@@ -70,10 +70,11 @@ pub(crate) fn header_fragment<'a>(
 
 /// The parameters in a SETTINGS payload.
 pub(crate) fn settings(payload: &[u8]) -> impl Iterator<Item = (u16, u32)> {
-    payload.chunks_exact(6).filter_map(|chunk| {
-        let [k0, k1, v0, v1, v2, v3] = *<&[u8; 6]>::try_from(chunk).ok()?;
-        Some((u16::from_be_bytes([k0, k1]), u32::from_be_bytes([v0, v1, v2, v3])))
-    })
+    payload
+        .as_chunks::<6>()
+        .0
+        .iter()
+        .map(|&[k0, k1, value @ ..]| (u16::from_be_bytes([k0, k1]), u32::from_be_bytes(value)))
 }
 
 #[inline]

@@ -22,7 +22,7 @@ pub(crate) struct Remote {
     strings: Arc<RemoteStrings>,
     /// Inline, because following a pointer to it would be a cache miss for each request that the
     /// hot spots sample.
-    name: SmallVec<[u8; 40]>,
+    name: SmallVec<u8, 40>,
     flow: Flow,
 }
 
@@ -47,7 +47,7 @@ impl Remote {
             connection: Flow::number(address.as_bytes()),
         };
         let strings = RemoteStrings { address, host, common_name: common_name.map(str::to_owned) };
-        Self { strings: Arc::new(strings), name: SmallVec::from_slice(name.as_bytes()), flow }
+        Self { strings: Arc::new(strings), name: SmallVec::from(name.as_bytes()), flow }
     }
 
     /// How the hot spots name the client if it has no user: `host`, or `certificate@host`.

@@ -28,7 +28,6 @@ pub fn has_failed() -> bool {
 /// it prints the cause, and the result is never 0.
 ///
 /// DIFF(etcd): etcd's tools ignore such errors.
-#[must_use]
 pub fn finish(code: u8) -> ExitCode {
     #[cfg(unix)]
     if let Err(error) = platform::check_close(&io::stdout()) {

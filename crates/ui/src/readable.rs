@@ -115,10 +115,10 @@ fn is_yaml(text: &str) -> bool {
     let mut has_collection = false;
     loop {
         match parser.next_event() {
-            Some(Ok((Event::MappingStart(..) | Event::SequenceStart(..), _))) => {
+            Some(Ok((Event::MappingStart { .. } | Event::SequenceStart { .. }, _))) => {
                 has_collection = true
             }
-            Some(Ok((Event::StreamEnd, _))) | None => return has_collection,
+            Some(Ok((Event::StreamEnd { .. }, _))) | None => return has_collection,
             Some(Ok(_)) => {}
             Some(Err(_)) => return false,
         }

@@ -349,10 +349,8 @@ fn has_block(at: &Context<'_>) -> bool {
 
 fn has_setting(at: &Context<'_>, key: u16, is_meant: impl Fn(u32) -> bool) -> bool {
     at.frame.kind == SETTINGS
-        && at.frame.payload.chunks_exact(6).any(|setting| {
-            let [k0, k1, value @ ..] = setting else { return false };
-            let value = value.try_into().map_or(0, u32::from_be_bytes);
-            u16::from_be_bytes([*k0, *k1]) == key && is_meant(value)
+        && at.frame.payload.as_chunks::<6>().0.iter().any(|&[k0, k1, value @ ..]| {
+            u16::from_be_bytes([k0, k1]) == key && is_meant(u32::from_be_bytes(value))
         })
 }
 

@@ -58,7 +58,7 @@ async fn next_run(
 
 async fn prune_loop(context: Context<'_>) -> Infallible {
     let Context { options, writer, status, .. } = context;
-    let Some(retention) = options.retention else { return std::future::pending().await };
+    let Some(retention) = options.retention else { std::future::pending().await };
     let mut next_run_at = Instant::now();
     let mut last_pruned_timeline = None;
     loop {
@@ -101,7 +101,7 @@ async fn prune_loop(context: Context<'_>) -> Infallible {
 }
 
 async fn merge_loop(context: Context<'_>) -> Infallible {
-    let Some(age) = context.options.merge_after else { return std::future::pending().await };
+    let Some(age) = context.options.merge_after else { std::future::pending().await };
     let mut next_run_at = Instant::now();
     loop {
         let id = next_run(context, &mut next_run_at).await;

@@ -130,7 +130,7 @@ pub(super) fn unique_key(prefix: &str) -> Bytes {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
     let later = |last: u64| Some(now.max(last.saturating_add(1)));
-    let last = LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+    let last = LAST.try_update(Ordering::Relaxed, Ordering::Relaxed, later);
     let (Ok(last) | Err(last)) = last;
     format!("{prefix}/{}", now.max(last.saturating_add(1))).into()
 }

@@ -110,14 +110,14 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Span), ScanError> {
-        self.parser.next_event().unwrap_or_else(|| Ok((Event::StreamEnd, Span::default())))
+        self.parser.next_event().unwrap_or_else(|| Ok((Event::stream_end(), Span::default())))
     }
 
     fn document(&mut self) -> Result<Option<Rc<Node>>, ScanError> {
         loop {
             match self.next()? {
-                (Event::StreamStart | Event::DocumentStart(..), _) => {}
-                (Event::StreamEnd | Event::DocumentEnd, _) => return Ok(None),
+                (Event::StreamStart { .. } | Event::DocumentStart { .. }, _) => {}
+                (Event::StreamEnd { .. } | Event::DocumentEnd { .. }, _) => return Ok(None),
                 (event, span) => return self.node(event, span).map(Some),
             }
         }
@@ -128,32 +128,34 @@ impl<'a> Reader<'a> {
         let start = span.start;
         let spent_before = self.budget.spent_bytes();
         let (value, anchor) = match event {
-            Event::Alias(anchor) => {
-                let (node, bytes) = self.anchors.get(&anchor).ok_or_else(|| {
+            Event::Alias { anchor_id, .. } => {
+                let (node, bytes) = self.anchors.get(&anchor_id).ok_or_else(|| {
                     ScanError::new(start, "an alias refers to a node that contains it")
                 })?;
                 self.budget.spend(*bytes).map_err(exceeded_at(start))?;
                 return Ok(Rc::clone(node));
             }
-            Event::Scalar(text, style, anchor, tag) => {
-                let is_plain = style == ScalarStyle::Plain && tag.is_none();
+            Event::Scalar { value: text, style, anchor_id, tag, .. } => {
+                let is_plain = matches!(style, ScalarStyle::Plain { .. }) && tag.is_none();
                 let text = match style {
-                    ScalarStyle::Literal | ScalarStyle::Folded => text.trim_end_matches('\n'),
+                    ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. } => {
+                        text.trim_end_matches('\n')
+                    }
                     _ => &text,
                 };
-                (Value::Scalar { text: text.to_owned(), is_plain }, anchor)
+                (Value::Scalar { text: text.to_owned(), is_plain }, anchor_id)
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id, .. } => {
                 let mut items = Vec::new();
                 loop {
                     match self.next()? {
-                        (Event::SequenceEnd, _) => break,
+                        (Event::SequenceEnd { .. }, _) => break,
                         (event, span) => items.push(self.node(event, span)?),
                     }
                 }
-                (Value::List(items), anchor)
+                (Value::List(items), anchor_id)
             }
-            Event::MappingStart(_, anchor, _) => (self.section()?, anchor),
+            Event::MappingStart { anchor_id, .. } => (self.section()?, anchor_id),
             other => return Err(ScanError::new(start, format!("unexpected {other:?}"))),
         };
         let text = if let Value::Scalar { text, .. } = &value { text.as_str() } else { "" };
@@ -174,7 +176,7 @@ impl<'a> Reader<'a> {
         let mut merges = Vec::new();
         loop {
             let (event, span) = self.next()?;
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 // The last of equal keys counts. Keys of the section itself take precedence over
                 // merged ones, and an earlier merge over a later one.
                 entries.splice(..0, merges.into_iter().rev().flatten());

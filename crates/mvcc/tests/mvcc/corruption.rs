@@ -42,7 +42,7 @@ fn the_first_commit_does_not_read_again_what_startup_has_read() {
         let _ = txn.finish();
     };
     let mut member = Member::open(MemDisk::new());
-    for byte in [b'a', b'b'] {
+    for byte in *b"ab" {
         for len in [100, 10_000].repeat(100) {
             put(&mut member, &vec![byte; len]);
         }

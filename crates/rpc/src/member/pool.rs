@@ -24,7 +24,7 @@ impl Pool {
     /// Reserves `bytes`, unless all reservations together would then exceed `max_bytes`.
     pub(crate) fn reserve(&self, bytes: usize, max_bytes: usize) -> Option<Reservation> {
         let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= max_bytes);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Reservation { used_bytes: Arc::clone(&self.0), bytes })
     }
 }

@@ -53,7 +53,7 @@ impl Descriptors {
         let needed = members * (MEMBER_DESCRIPTORS + PEER_DESCRIPTORS * (members - 1));
         let limit = platform::Limits::read().open_files.unwrap_or(u64::MAX);
         let add = |reserved| Some(reserved + needed).filter(|sum| *sum <= limit / 4 * 3);
-        match RESERVED_DESCRIPTORS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
+        match RESERVED_DESCRIPTORS.try_update(Ordering::Relaxed, Ordering::Relaxed, add) {
             Ok(_) => Ok(Self(needed)),
             Err(reserved) => Err(LaunchError::Resources(format!(
                 "the limit of {limit} file descriptors is too low: this test cluster needs {needed}, the running ones have {reserved}, and a quarter is left to the tests. Raise it with `ulimit -n`, or run fewer tests at once with --test-threads"

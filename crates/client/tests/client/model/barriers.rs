@@ -171,7 +171,7 @@ fn a_leave_that_is_dropped_at_any_point_can_be_repeated() {
             actor.settle("d").await;
             actor.link.forget_watches();
             let leave = async || barrier.leave().await;
-            let has_returned = drop_and_repeat(&actor, point, leave, other.leave()).await;
+            let has_returned = Box::pin(drop_and_repeat(&actor, point, leave, other.leave())).await;
             assert_eq!(count(&world.direct, "").await, 0, "seed {}: point {point}", world.seed);
             if has_returned {
                 return;
