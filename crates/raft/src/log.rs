@@ -259,7 +259,6 @@ impl<S: Storage> RaftLog<S> {
             self.committed
         );
         self.applying = index;
-        self.storage.retain_after(index);
         self.applying_size = self.applying_size.saturating_add(size);
         // If the limit left committed entries out, pause even though it is not quite reached.
         // Otherwise the next batch could be a single small entry.

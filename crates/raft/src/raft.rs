@@ -175,8 +175,14 @@ impl<S: Storage> Raft<S> {
             self.log.commit_to(self.config.applied);
             self.log.applied_to(self.config.applied, 0);
         }
-        self.check_stored_config()?;
-        self.log.storage.retain_after(self.log.applied);
+        let conf_state_index = self.log.storage.conf_state_index();
+        if let Some(index) = conf_state_index {
+            self.check_stored_config(index)?;
+        }
+        self.log
+            .storage
+            .record_conf_state(conf_state_index.unwrap_or(self.log.applied), conf_state);
+        self.report_applied_max();
         self.become_follower(self.term, NONE);
         if self.logger.is_enabled(crate::Level::Info) {
             let voters = self.trk.config.voters.ids();

@@ -143,6 +143,7 @@ impl<S: Storage> RawNode<S> {
             let result = raft.change_config(&change_of(peer).to_v2());
             assert!(result.is_ok(), "one more voter is always possible: {result:?}");
         }
+        raft.log.storage.record_conf_state(0, &raft.trk.conf_state());
         Ok(())
     }
 

@@ -19,12 +19,16 @@ pub enum StorageError {
     /// The storage already has a snapshot that is as new or newer.
     #[error("requested index is older than the existing snapshot")]
     SnapOutOfDate,
-    /// Raft has not passed the entry at this index to the application yet.
+    /// Raft has not passed the entry at this index to the application yet, or the application has
+    /// not passed a configuration change up to it to `apply_conf_change`.
     #[error("requested index is not applied yet")]
     NotApplied,
     /// A snapshot was requested without a configuration, although that may have changed.
     #[error("the config has changed since the last snapshot; pass the result of apply_conf_change")]
     ConfStateMissing,
+    /// A snapshot was requested with another configuration than the one at its index.
+    #[error("the config is not the one at the snapshot's index; pass that of apply_conf_change")]
+    ConfStateMismatch,
     /// A snapshot is still being created; Raft retries later.
     #[error("snapshot is temporarily unavailable")]
     SnapshotTemporarilyUnavailable,
@@ -83,9 +87,15 @@ pub trait Storage {
         true
     }
 
-    /// Raft calls this when it has passed the entries up to `index` to the application. It still
-    /// needs the later ones, so the storage should refuse to compact them.
+    /// Raft calls this when it has passed the entries up to `index` to the application, and has got
+    /// the configuration changes among them back. The storage should refuse a compaction or a
+    /// snapshot beyond `index`.
     fn retain_after(&mut self, _index: u64) {}
+
+    /// Raft calls this at startup and after each configuration change: `conf_state` holds from
+    /// `index` on, until the next change or a snapshot from the leader. The storage should refuse
+    /// to create a snapshot with another configuration. It need not persist anything.
+    fn record_conf_state(&mut self, _index: u64, _conf_state: &ConfState) {}
 }
 
 /// Clones the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least one
@@ -115,6 +125,9 @@ pub struct MemoryStorage {
     entries: VecDeque<Entry>,
     /// The last index that the application can have applied; see [`Storage::retain_after`].
     applied_max: u64,
+    /// The configurations with their first indexes, which ascend; see
+    /// [`Storage::record_conf_state`]. Empty until a member starts with this storage.
+    conf_states: Vec<(u64, ConfState)>,
 }
 
 impl Default for MemoryStorage {
@@ -132,6 +145,7 @@ impl MemoryStorage {
             dummy_entry: EntryId::default(),
             entries: VecDeque::new(),
             applied_max: u64::MAX,
+            conf_states: Vec::new(),
         }
     }
 
@@ -150,16 +164,23 @@ impl MemoryStorage {
         }
         self.dummy_entry = EntryId { term: snapshot.metadata.term, index: snapshot.metadata.index };
         self.entries.clear();
+        if !self.conf_states.is_empty() {
+            self.conf_states =
+                vec![(snapshot.metadata.index, snapshot.metadata.conf_state.clone())];
+        }
         self.snapshot = snapshot;
         Ok(())
     }
 
-    /// Creates a snapshot at the applied entry `index`. `conf_state` is the last result of
-    /// `apply_conf_change`, or `None` if there is no such entry since the last snapshot.
+    /// Creates a snapshot at the applied entry `index`. `conf_state` is the configuration at that
+    /// index: the result of `apply_conf_change` for the last change up to it. It may be `None` if
+    /// there is no such entry since the last snapshot.
     ///
     /// # Errors
     /// `SnapOutOfDate` unless `index` is after the current snapshot's, `ConfStateMissing` for a
-    /// wrong `None`, and those of [`compact`](Self::compact).
+    /// wrong `None`, `ConfStateMismatch` for a wrong configuration, and those of
+    /// [`compact`](Self::compact). Until a member has started with this storage, it cannot know
+    /// what is applied, and accepts any configuration that has voters.
     pub fn create_snapshot(
         &mut self,
         index: u64,
@@ -172,6 +193,10 @@ impl MemoryStorage {
         let term = self.applied_term(index)?;
         if conf_state.is_none() && self.may_change_config(index) {
             return Err(StorageError::ConfStateMissing);
+        }
+        // DIFF(etcd): etcd stores any configuration, and the member then restarts with it.
+        if conf_state.as_ref().is_some_and(|conf_state| !self.may_be_config(index, conf_state)) {
+            return Err(StorageError::ConfStateMismatch);
         }
         self.snapshot.metadata.term = term;
         self.snapshot.metadata.index = index;
@@ -190,6 +215,19 @@ impl MemoryStorage {
         entries.any(|entry| entry.entry_type.is_conf_change())
     }
 
+    /// Whether `conf_state` may be the configuration at the applied entry `index`.
+    fn may_be_config(&self, index: u64, conf_state: &ConfState) -> bool {
+        match self.conf_state_position(index) {
+            Some(position) => self.conf_states[position].1.is_equivalent(conf_state),
+            None => !conf_state.voters.is_empty(),
+        }
+    }
+
+    /// Returns the position in `conf_states` of the configuration at `index`, if that is known.
+    fn conf_state_position(&self, index: u64) -> Option<usize> {
+        self.conf_states.iter().rposition(|(first, _)| *first <= index)
+    }
+
     /// Returns the term of an entry that the application has applied.
     fn applied_term(&self, index: u64) -> Result<u64, StorageError> {
         let term = self.term(index)?;
@@ -201,7 +239,8 @@ impl MemoryStorage {
     ///
     /// # Errors
     /// `Compacted` if they are already gone, `Unavailable` if `index` is after the last entry, and
-    /// `NotApplied` if Raft has yet to pass that entry to the application.
+    /// `NotApplied` if Raft has yet to pass that entry to the application, or to get a
+    /// configuration change up to it back through `apply_conf_change`.
     pub fn compact(&mut self, index: u64) -> Result<(), StorageError> {
         if index <= self.dummy_entry.index {
             return Err(StorageError::Compacted);
@@ -209,6 +248,7 @@ impl MemoryStorage {
         let term = self.applied_term(index)?;
         self.entries.drain(..(index - self.dummy_entry.index) as usize);
         self.dummy_entry = EntryId { term, index };
+        self.conf_states.drain(..self.conf_state_position(index).unwrap_or(0));
         Ok(())
     }
 
@@ -290,5 +330,11 @@ impl Storage for MemoryStorage {
 
     fn retain_after(&mut self, index: u64) {
         self.applied_max = index;
+    }
+
+    fn record_conf_state(&mut self, index: u64, conf_state: &ConfState) {
+        // A restart repeats the later changes.
+        self.conf_states.retain(|(first, _)| *first < index);
+        self.conf_states.push((index, conf_state.clone()));
     }
 }

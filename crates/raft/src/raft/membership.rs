@@ -15,6 +15,30 @@ impl<S: Storage> Raft<S> {
         change: &ConfChangeV2,
     ) -> Result<ConfState, ConfChangeError> {
         let index = self.pending_changes.take(change).ok_or(ConfChangeError::NotPending)?;
+        let result = self.apply_change_at(index, change);
+        if let Ok(conf_state) = &result
+            && index > self.pending_changes.initial_index
+        {
+            self.log.storage.record_conf_state(index, conf_state);
+        }
+        self.report_applied_max();
+        result
+    }
+
+    /// Tells the storage how far it may compact and take snapshots. The configuration at a change
+    /// is unknown until the application passes that change back, because it may reject it.
+    #[inline]
+    pub(crate) fn report_applied_max(&mut self) {
+        let storage = &mut self.log.storage;
+        let awaited = self.pending_changes.first_index_in(storage);
+        storage.retain_after(awaited.map_or(self.log.applying, |index| index - 1));
+    }
+
+    fn apply_change_at(
+        &mut self,
+        index: u64,
+        change: &ConfChangeV2,
+    ) -> Result<ConfState, ConfChangeError> {
         if index <= self.pending_changes.snapshot_index {
             return self.apply_superseded_change(index, change);
         }
@@ -53,10 +77,9 @@ impl<S: Storage> Raft<S> {
         Ok(tracker.conf_state())
     }
 
-    /// Checks that the stored configuration is the one at the applied index.
+    /// Checks that the stored configuration, which is from `index`, holds at the applied index.
     // DIFF(etcd): etcd starts with any configuration, and may then elect two leaders.
-    pub(super) fn check_stored_config(&mut self) -> Result<(), ConfigError> {
-        let Some(index) = self.log.storage.conf_state_index() else { return Ok(()) };
+    pub(super) fn check_stored_config(&mut self, index: u64) -> Result<(), ConfigError> {
         if self.trk.config.voters.incoming.is_empty()
             && self.log.entries(1, 0).is_ok_and(|entries| omits_initial_members(&entries))
         {

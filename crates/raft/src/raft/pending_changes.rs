@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use crate::config::NONE;
 use crate::pb::{ConfChange, ConfChangeV2, Entry};
+use crate::storage::Storage;
 
 #[derive(Debug)]
 struct PendingChange {
@@ -50,6 +51,14 @@ impl PendingChanges {
     /// The changes that the configuration does not include yet.
     pub(super) fn awaited(&self) -> impl ExactSizeIterator<Item = &ConfChangeV2> {
         self.queue.range(self.included_count()..).map(|pending| &pending.change)
+    }
+
+    /// The index of the first change that the configurations in `storage` lack. A snapshot from a
+    /// leader includes a change only once it is stored.
+    #[inline]
+    pub(super) fn first_index_in(&self, storage: &impl Storage) -> Option<u64> {
+        let mut indexes = self.queue.iter().map(|pending| pending.index);
+        indexes.find(|&index| index > self.initial_index && index >= storage.first_index())
     }
 
     /// Forgets the changes up to `index`.

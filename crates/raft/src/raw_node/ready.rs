@@ -155,6 +155,7 @@ impl<S: Storage> RawNode<S> {
         raft.pending_changes.extend(&ready.committed_entries);
         if let Some(last) = ready.committed_entries.last() {
             raft.log.accept_applying(last.index, sizes.encoded, !self.async_storage_writes);
+            raft.report_applied_max();
         }
         raft.trace(TraceEventType::Ready);
         ready

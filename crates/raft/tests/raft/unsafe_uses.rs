@@ -259,7 +259,12 @@ fn a_new_member_of_a_cluster_without_a_bootstrap_waits_for_a_snapshot() {
 
 #[test]
 fn a_restart_needs_the_configuration_at_the_applied_index() {
-    let mut storage = follower(&[change(AddNode, 2), change(AddNode, 4)]).storage().clone();
+    let changes = [change(AddNode, 2), change(AddNode, 4)];
+    let mut node = follower(&changes);
+    for change in &changes {
+        node.apply_conf_change(change).expect("possible");
+    }
+    let mut storage = node.storage().clone();
     let start = |applied, storage: &MemoryStorage| {
         RawNode::new(Config { applied, ..Config::new(1) }, storage.clone()).map(drop)
     };
@@ -399,6 +404,61 @@ fn only_entries_that_the_application_was_given_can_be_compacted() {
 #[test]
 fn a_snapshot_after_a_change_needs_the_configuration() {
     let mut node = follower(&[change(AddNode, 4)]);
+    node.apply_conf_change(&change(AddNode, 4)).expect("possible");
     let snapshot = node.storage_mut().create_snapshot(2, None, Bytes::new());
     assert!(matches!(snapshot, Err(StorageError::ConfStateMissing)));
+}
+
+/// Tries a snapshot on a copy of the member's storage.
+fn try_snapshot(node: &Node, index: u64, voters: &[u64]) -> Result<(), StorageError> {
+    let conf_state = Some(ConfState::from_voters(voters.to_vec()));
+    node.storage().clone().create_snapshot(index, conf_state, Bytes::new()).map(drop)
+}
+
+#[test]
+fn a_change_is_compacted_only_after_it_was_applied_or_rejected() {
+    let rejection = ConfChange::default().to_v2();
+    for (outcome, voters) in [(change(AddNode, 4), &[1, 2, 3, 4][..]), (rejection, &[1, 2, 3])] {
+        let mut node = follower(&[change(AddNode, 4), change(AddNode, 5)]);
+        assert!(matches!(try_snapshot(&node, 2, voters), Err(StorageError::NotApplied)));
+        assert!(matches!(node.storage_mut().compact(2), Err(StorageError::NotApplied)));
+        node.apply_conf_change(&outcome).expect("possible");
+        try_snapshot(&node, 2, voters).expect("applied");
+        assert!(matches!(node.storage_mut().compact(3), Err(StorageError::NotApplied)));
+        node.storage_mut().compact(2).expect("applied");
+    }
+
+    let impossible = ConfChangeV2::default();
+    let mut node = follower(std::slice::from_ref(&impossible));
+    node.apply_conf_change(&impossible).expect_err("the configuration is not joint");
+    try_snapshot(&node, 2, &[1, 2, 3]).expect("the change has no effect");
+}
+
+#[test]
+fn a_snapshot_needs_the_configuration_at_its_index() {
+    let changes = [change(AddNode, 4), change(RemoveNode, 3)];
+    let mut node = follower(&changes);
+    let is_refused = |result| matches!(result, Err(StorageError::ConfStateMismatch));
+    node.apply_conf_change(&changes[0]).expect("possible");
+    // The leader's snapshot overtakes the second change, but is not stored yet.
+    let snapshot = Some(Box::new(snapshot(9, &[1, 2])));
+    node.step(Message { snapshot, ..from_2(MessageType::Snap) }).expect("a snapshot");
+    assert!(matches!(try_snapshot(&node, 3, &[1, 2, 3, 4]), Err(StorageError::NotApplied)));
+    node.apply_conf_change(&changes[1]).expect("possible");
+    node.storage_mut().compact(2).expect("applied");
+    let configs = [&[][..], &[1, 2, 3], &[4, 3, 2, 1], &[1, 2, 4], &[1, 2]];
+    let refused = |node: &Node, index| configs.map(|c| is_refused(try_snapshot(node, index, c)));
+    assert_eq!(refused(&node, 2), [true, true, false, true, true]);
+    assert_eq!(refused(&node, 3), [true, true, true, false, true]);
+
+    let entries = vec![Entry { term: 1, index: 10, ..Entry::default() }];
+    node.step(Message { index: 9, log_term: 1, commit: 10, entries, ..from_2(MessageType::App) })
+        .expect("an append");
+    drain(&mut node);
+    assert_eq!(refused(&node, 10), [true, true, true, true, false]);
+
+    let mut unused = storage(1, &[1]);
+    unused.append(&[Entry { term: 1, index: 2, ..Entry::default() }]);
+    let result = unused.create_snapshot(2, Some(ConfState::default()), Bytes::new());
+    assert!(is_refused(result.map(drop)));
 }
