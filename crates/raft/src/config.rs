@@ -54,6 +54,8 @@ pub struct Config {
     /// The application handles snapshots as etcd's server does: it installs one only after the
     /// entries that it was given before, and sends only snapshots that list their recipient. Raft
     /// then passes a snapshot on without waiting for apply, and refuses one that omits this member.
+    /// It also leaves diverged logs to the application, and never returns
+    /// [`Error::LogDiverged`](crate::Error::LogDiverged).
     pub app_manages_snapshots: bool,
     /// Maximum size of the encoded entries in one append message; 0 means one entry per message.
     pub max_size_per_msg: u64,

@@ -48,6 +48,21 @@ pub enum Error {
         /// The last index of this member's log.
         last_index: u64,
     },
+    /// The leader's log contradicts an entry that this member has committed, so the member accepts
+    /// none of its entries. Usually the member was [bootstrapped](crate::RawNode::bootstrap)
+    /// although it joined later. Remove it, and add one with a new ID and an empty storage.
+    ///
+    /// A deposed leader can also cause this error for a while, but only if a crash has kept a
+    /// snapshot or applied entries without the hard state that committed them.
+    ///
+    /// DIFF(etcd): in etcd the member responds, and may reject the same append for ever.
+    #[error(
+        "raft: committed entry {index} differs from the leader's; was a joining member bootstrapped?"
+    )]
+    LogDiverged {
+        /// The index of the entry.
+        index: u64,
+    },
 }
 
 /// Why [`RawNode::bootstrap`](crate::RawNode::bootstrap) failed. The member is unchanged.

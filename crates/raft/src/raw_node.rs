@@ -105,6 +105,10 @@ impl<S: Storage> RawNode<S> {
     /// Bootstraps a new cluster: appends one configuration change for each peer to the log, all
     /// committed in term 1. Each initial member must do this with the same peers in the same order.
     /// The application gets the changes as committed entries and applies them.
+    ///
+    /// Never call this on a member that joins later; the call cannot detect that. With more peers
+    /// than the cluster began with, [`step`](Self::step) returns [`Error::LogDiverged`] until a
+    /// snapshot replaces the log. Other wrong peers go unnoticed, and can split the cluster.
     pub fn bootstrap(&mut self, peers: &[Peer]) -> Result<(), BootstrapError> {
         if peers.is_empty() {
             return Err(BootstrapError::NoPeers);

@@ -205,7 +205,10 @@ impl<D: Disk, P: Peers> Member<D, P> {
             match event {
                 Event::Message(message) => {
                     // Any other error means only that this message was rejected.
-                    if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {
+                    if let Err(
+                        err @ (raft::Error::LogLost { .. } | raft::Error::LogDiverged { .. }),
+                    ) = self.node.step(message)
+                    {
                         return Err(err.into());
                     }
                 }

@@ -72,10 +72,12 @@ impl<D: Disk> Member<D> {
         Ok(Self { node, disk, dir, wal, snapshotter, counter, conf_state, reads: Vec::new() })
     }
 
-    /// Handles a message from a peer. Any error but `LogLost` only rejects the message.
+    /// Handles a message from a peer. Any error but these two only rejects the message.
     pub(crate) fn step(&mut self, message: Message) -> Result {
         match self.node.step(message) {
-            Err(error @ raft::Error::LogLost { .. }) => Err(error.into()),
+            Err(error @ (raft::Error::LogLost { .. } | raft::Error::LogDiverged { .. })) => {
+                Err(error.into())
+            }
             _ => Ok(()),
         }
     }

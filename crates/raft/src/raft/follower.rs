@@ -7,7 +7,7 @@ use crate::config::{NONE, ReadOnlyOption};
 use crate::entry_id::EntryId;
 use crate::error::Error;
 use crate::logger::log_line;
-use crate::pb::{Message, MessageType, Snapshot};
+use crate::pb::{Entry, Message, MessageType, Snapshot};
 use crate::read_only::ReadState;
 use crate::status::StateType;
 use crate::storage::Storage;
@@ -26,7 +26,7 @@ impl<S: Storage> Raft<S> {
                 if omits_initial_members(&m.entries) && self.trk.config.voters.incoming.is_empty() {
                     return Err(Error::SnapshotRequired);
                 }
-                self.handle_append(m);
+                return self.handle_append(m);
             }
             MessageType::Heartbeat => {
                 self.record_leader_contact(m.from);
@@ -132,18 +132,24 @@ impl<S: Storage> Raft<S> {
         self.send(m);
     }
 
-    fn handle_append(&mut self, m: &mut Message) {
+    fn handle_append(&mut self, m: &mut Message) -> Result<(), Error> {
         let Message { from: to, index, log_term, .. } = *m;
         let response = || Message { msg_type: MessageType::AppResp, to, ..Message::default() };
         // The committed part of this log matches the leader's, so the leader can continue after it.
         if index < self.log.committed {
-            return self.send(Message { index: self.log.committed, ..response() });
+            // Logs that match at an index also match before it.
+            let last = m.entries.iter().rfind(|entry| entry.index <= self.log.committed);
+            self.check_committed(last.map_or_else(|| m.entry_id(), Entry::id))?;
+            self.send(Message { index: self.log.committed, ..response() });
+            return Ok(());
         }
         let prev = m.entry_id();
         let entries = take(&mut m.entries);
         if let Some(last) = self.log.maybe_append(prev, entries, m.commit, &mut self.logger) {
-            return self.send(Message { index: last, ..response() });
+            self.send(Message { index: last, ..response() });
+            return Ok(());
         }
+        self.check_committed(prev)?;
         log_line!(
             self.logger,
             Debug,
@@ -156,6 +162,17 @@ impl<S: Storage> Raft<S> {
         let hint = EntryId { term: log_term, index: index.min(self.log.last_index()) };
         let EntryId { term: log_term, index: reject_hint } = self.log.find_conflict_by_term(hint);
         self.send(Message { index, reject: true, reject_hint, log_term, ..response() });
+        Ok(())
+    }
+
+    /// Fails if this member has committed another entry in the place of the leader's entry `id`.
+    /// It must not respond then: an acknowledgement would be false, and after a rejection the
+    /// leader may repeat its append at once.
+    fn check_committed(&self, id: EntryId) -> Result<(), Error> {
+        let has_diverged = id.index <= self.log.committed
+            && !self.config.app_manages_snapshots
+            && self.log.term(id.index).is_ok_and(|term| term != id.term);
+        if has_diverged { Err(Error::LogDiverged { index: id.index }) } else { Ok(()) }
     }
 
     fn handle_heartbeat(&mut self, m: Message) -> Result<(), Error> {

@@ -346,8 +346,10 @@ impl<S: Storage> Raft<S> {
         let term = snapshot.metadata.term;
         let compacted = self.log.first_index() - 1;
         let outdated = &mut self.leader_state.outdated_snapshots;
-        // DIFF(etcd): etcd panics.
-        if snapshot.is_empty() {
+        // After such a snapshot, the follower would still need compacted entries.
+        //
+        // DIFF(etcd): etcd panics without a snapshot, and sends an outdated one again and again.
+        if snapshot.is_empty() || index < compacted {
             if outdated.insert(to, compacted).is_none() {
                 log_line!(
                     self.logger,
@@ -357,10 +359,10 @@ impl<S: Storage> Raft<S> {
             }
             return false;
         }
-        if snapshot.metadata.conf_state.contains(to) && index >= compacted {
+        if snapshot.metadata.conf_state.contains(to) {
             outdated.remove(&to);
         } else {
-            outdated.insert(to, index.max(compacted));
+            outdated.insert(to, index);
         }
         log_line!(
             self.logger,

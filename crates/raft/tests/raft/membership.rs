@@ -3,8 +3,8 @@
 
 use raft::{
     Bytes, ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2,
-    ConfState, Config, DecodeError, Entry, EntryType, MemoryStorage, Message, MessageType, Peer,
-    RawNode, SnapshotStatus,
+    ConfState, Config, DecodeError, Entry, EntryType, Error, MemoryStorage, Message, MessageType,
+    Peer, RawNode, SnapshotStatus,
 };
 
 struct Member {
@@ -234,4 +234,79 @@ fn a_former_leader_lists_no_member() {
     let heartbeat = Message { msg_type, from: 3, to: 1, term: 9, ..Message::default() };
     leader.node.step(heartbeat).expect("a correct message");
     assert!(leader.node.members_needing_newer_snapshot().is_empty());
+}
+
+/// Exchanges messages without ticks until there are none. Returns the errors of the joiner.
+fn settle(leader: &mut Member, joiner: &mut Member) -> Vec<Error> {
+    let mut errors = Vec::new();
+    for _ in 0..20 {
+        let messages = leader.handle_ready();
+        if messages.is_empty() {
+            return errors;
+        }
+        for mut message in messages {
+            if message.msg_type == MessageType::Snap {
+                report(leader, &mut message);
+            }
+            errors.extend(joiner.node.step(message).err());
+        }
+        for message in joiner.handle_ready() {
+            leader.node.step(message).expect("a correct message");
+        }
+    }
+    panic!("the messages never end");
+}
+
+#[test]
+fn a_follower_waits_for_a_snapshot_that_covers_the_compacted_entries() {
+    for is_unreachable in [false, true] {
+        let mut leader = Member::leader();
+        let mut joiner = Member::new(2);
+        leader.propose(ConfChangeType::AddLearnerNode, 2);
+        exchange(&mut leader, &mut joiner, report);
+        for _ in 0..2 {
+            leader.node.propose("lost".into()).expect("it leads");
+            leader.handle_ready();
+        }
+        if is_unreachable {
+            leader.node.report_unreachable(2);
+        }
+        let applied = leader.node.basic_status().applied;
+        leader.node.storage_mut().compact(applied - 1).expect("applied");
+        leader.node.tick();
+        assert_eq!(settle(&mut leader, &mut joiner), []);
+        exchange(&mut leader, &mut joiner, |_, _| panic!("a useless snapshot"));
+        assert_eq!(leader.node.members_needing_newer_snapshot(), [2]);
+
+        leader.compact();
+        exchange(&mut leader, &mut joiner, report);
+        assert_eq!(joiner.node.basic_status().applied, applied);
+        assert!(leader.node.members_needing_newer_snapshot().is_empty());
+    }
+}
+
+#[test]
+fn a_joiner_that_was_bootstrapped_reports_it_and_acknowledges_nothing() {
+    for (peer_count, compacts) in [(2, false), (2, true), (3, false), (3, true), (9, false)] {
+        let peers: Vec<_> = (1..=peer_count).map(|id| Peer { id, ..Peer::default() }).collect();
+        let mut leader = Member::new(1);
+        leader.node.bootstrap(&peers[..1]).expect("it is empty");
+        leader.handle_ready();
+        leader.node.campaign().expect("a voter");
+        leader.handle_ready();
+        let mut joiner = Member::new(2);
+        joiner.node.bootstrap(&peers).expect("it is empty");
+        joiner.handle_ready();
+        if compacts {
+            joiner.compact();
+        }
+        leader.propose(ConfChangeType::AddNode, 2);
+        for _ in 0..3 {
+            let errors = settle(&mut leader, &mut joiner);
+            assert!(matches!(errors[..], [Error::LogDiverged { .. }]), "{errors:?}");
+            assert_eq!(leader.node.progress().get(2).expect("a member").match_index, 0);
+            leader.node.report_unreachable(2);
+            leader.node.tick();
+        }
+    }
 }
