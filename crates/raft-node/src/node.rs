@@ -165,7 +165,8 @@ impl<S: Storage> Node<S> {
     ///
     /// # Panics
     /// If there is no `Ready` to acknowledge, or with [`Config::async_storage_writes`], where
-    /// responses to the storage messages are used instead.
+    /// responses to the storage messages are used instead. Also if the storage lacks what `ready`
+    /// asked for, as far as [`RawNode::advance`] can see that.
     pub fn advance(&self, ready: Ready) {
         let mut state = self.shared.lock();
         if state.is_stopped {

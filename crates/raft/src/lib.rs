@@ -146,10 +146,11 @@
 //! # Invalid input
 //!
 //! Mistakes that a peer or client can make are returned as an [`Error`]. So is a restart, a
-//! compaction or a configuration change that would be unsafe. A storage that returns entries other
-//! than those it was given, or an `advance` without a `Ready`, causes a panic whose message names
-//! the broken rule.
-//! `tests/raft/bad_input.rs` has an example of each.
+//! compaction or a configuration change that Raft can see to be unsafe. A storage that returns
+//! entries other than those it was given, or an `advance` without a `Ready` or before its writes,
+//! causes a panic whose message names the broken rule. `tests/raft/bad_input.rs` and
+//! `tests/raft/unsafe_uses.rs` have examples. Raft cannot see what has reached the disk or the
+//! state machine, and does not check asynchronous writes.
 //!
 //! Differences from etcd's library are marked `DIFF(etcd)` in the source. None changes the output
 //! of a replayed script. Most make the library more robust; for example, a message that no correct

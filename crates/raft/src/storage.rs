@@ -87,6 +87,14 @@ pub trait Storage {
         true
     }
 
+    /// Returns the hard state that was stored last, if that is cheap. [`RawNode::advance`] then
+    /// checks that a new term or vote is stored.
+    ///
+    /// [`RawNode::advance`]: crate::RawNode::advance
+    fn stored_hard_state(&self) -> Option<HardState> {
+        None
+    }
+
     /// Raft calls this when it has passed the entries up to `index` to the application, and has got
     /// the configuration changes among them back. The storage should refuse a compaction or a
     /// snapshot beyond `index`.
@@ -326,6 +334,10 @@ impl Storage for MemoryStorage {
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
         Ok(self.snapshot.clone())
+    }
+
+    fn stored_hard_state(&self) -> Option<HardState> {
+        Some(self.hard_state)
     }
 
     fn retain_after(&mut self, index: u64) {

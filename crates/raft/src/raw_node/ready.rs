@@ -8,7 +8,7 @@ use crate::pb::{Entry, HardState, Message, Snapshot};
 use crate::raft::EntrySizes;
 use crate::read_only::ReadState;
 use crate::status::SoftState;
-use crate::storage::Storage;
+use crate::storage::{Storage, StorageError};
 use crate::trace::TraceEventType;
 
 /// Work that the application has to do.
@@ -71,7 +71,9 @@ pub(super) struct PendingAdvance {
     self_responses: Vec<Message>,
     /// Ignored if the term has changed by then.
     stable: Option<StableEntries>,
-    snapshot_index: Option<u64>,
+    snapshot_id: Option<EntryId>,
+    /// Whether the term or the vote has changed.
+    has_new_vote: bool,
     applied: Option<AppliedEntries>,
 }
 
@@ -126,6 +128,7 @@ impl<S: Storage> RawNode<S> {
         let prev_soft_state = replace(&mut self.prev_soft_state, soft_state);
         let hard_state = raft.hard_state();
         let prev = replace(&mut self.prev_hard_state, hard_state);
+        let has_new_vote = hard_state.vote != prev.vote || hard_state.term != prev.term;
         let mut ready = Ready {
             soft_state: (soft_state != prev_soft_state).then_some(soft_state),
             hard_state: (hard_state != prev).then_some(hard_state),
@@ -134,7 +137,7 @@ impl<S: Storage> RawNode<S> {
             snapshot: raft.log.next_unstable_snapshot().cloned(),
             committed_entries: raft.log.next_committed_entries(!self.async_storage_writes),
             messages: replace(&mut raft.outbox.msgs, take(&mut self.spare.messages)),
-            must_sync: hard_state.vote != prev.vote || hard_state.term != prev.term,
+            must_sync: has_new_vote,
         };
         if raft.log.has_next_unstable_entries() {
             ready.entries.extend(raft.log.next_unstable_entries().cloned());
@@ -148,6 +151,7 @@ impl<S: Storage> RawNode<S> {
         if self.async_storage_writes {
             self.push_storage_messages(&mut ready);
         } else {
+            self.pending_advance.has_new_vote = has_new_vote;
             self.prepare_advance(&mut ready, sizes);
         }
         let raft = &mut self.raft;
@@ -162,11 +166,13 @@ impl<S: Storage> RawNode<S> {
     }
 
     /// Acknowledges that all work in `ready` is done. `ready` is passed back only to reuse its
-    /// memory, so fields may have been moved out of it. The application may also apply the snapshot
+    /// memory, so fields may have been moved out of it. The state machine may also get the snapshot
     /// and the committed entries later, as long as it keeps their order.
     ///
     /// # Panics
-    /// If there is no `Ready` to acknowledge, or with `async_storage_writes`.
+    /// If there is no `Ready` to acknowledge, or with `async_storage_writes`. Also if the storage
+    /// lacks the snapshot or the last entry of the `Ready`, or if [`Storage::stored_hard_state`]
+    /// shows that it lacks the term or the vote.
     #[inline]
     pub fn advance(&mut self, ready: Ready) {
         assert!(
@@ -174,6 +180,7 @@ impl<S: Storage> RawNode<S> {
             "Advance must not be called when using AsyncStorageWrites"
         );
         assert!(self.has_unacked_ready, "Advance without a Ready");
+        self.assert_stored();
         self.has_unacked_ready = false;
         // Step these messages before the entries are marked as stable, so that the terms of the
         // entries are still in memory.
@@ -185,8 +192,8 @@ impl<S: Storage> RawNode<S> {
         if let Some(StableEntries { term, last_id }) = self.pending_advance.stable.take() {
             self.raft.stable_entries(term, last_id);
         }
-        if let Some(index) = self.pending_advance.snapshot_index.take() {
-            self.raft.applied_snapshot_at(index);
+        if let Some(id) = self.pending_advance.snapshot_id.take() {
+            self.raft.applied_snapshot_at(id.index);
         }
         if let Some(AppliedEntries { last_index, sizes }) = self.pending_advance.applied.take() {
             self.raft.applied_entries(last_index, sizes);
@@ -194,6 +201,35 @@ impl<S: Storage> RawNode<S> {
         recycle(ready.entries, &mut self.spare.entries);
         recycle(ready.messages, &mut self.spare.messages);
         recycle(ready.read_states, &mut self.spare.read_states);
+    }
+
+    /// Checks that the storage has what the last `Ready` asked for, before Raft drops its own copy.
+    // DIFF(etcd): etcd does not check, and fails later or forgets its vote.
+    #[inline]
+    fn assert_stored(&self) {
+        let storage = &self.raft.log.storage;
+        let pending = &self.pending_advance;
+        // The application may have applied and compacted the entry already.
+        let has = |id: EntryId| match storage.term(id.index) {
+            Ok(term) => term == id.term,
+            Err(StorageError::Compacted) => true,
+            Err(StorageError::Unavailable) => false,
+            Err(error) => panic!("storage failed to return the term at {}: {error}", id.index),
+        };
+        assert!(pending.snapshot_id.is_none_or(has), "Advance before the snapshot is stored");
+        assert!(
+            pending.stable.as_ref().is_none_or(|stable| has(stable.last_id)),
+            "Advance before the entries are stored"
+        );
+        // The commit index need not be stored.
+        if pending.has_new_vote
+            && let Some(HardState { term, vote, .. }) = storage.stored_hard_state()
+        {
+            assert!(
+                term == self.prev_hard_state.term && vote == self.prev_hard_state.vote,
+                "Advance before the hard state is stored"
+            );
+        }
     }
 
     /// Whether committed entries may be passed to the application before they are stable. They may
@@ -223,8 +259,11 @@ impl<S: Storage> RawNode<S> {
         } else {
             None
         };
-        self.pending_advance.snapshot_index =
-            ready.snapshot.as_ref().map(|snapshot| snapshot.metadata.index);
+        self.pending_advance.snapshot_id =
+            ready.snapshot.as_ref().map(|Snapshot { metadata, .. }| EntryId {
+                term: metadata.term,
+                index: metadata.index,
+            });
         self.pending_advance.applied = ready
             .committed_entries
             .last()

@@ -54,10 +54,7 @@ fn handle(node: &mut Node) -> Vec<Entry> {
     let mut committed = Vec::new();
     while node.has_ready() {
         let mut ready = node.ready();
-        if let Some(snapshot) = &ready.snapshot {
-            node.storage_mut().apply_snapshot(snapshot.clone()).expect("newer");
-        }
-        node.storage_mut().append(&ready.entries);
+        crate::persist(node, &ready);
         committed.append(&mut ready.committed_entries);
         node.advance(ready);
     }
@@ -624,6 +621,52 @@ fn there_is_no_election_after_the_maximum_term() {
 // ---- Ready and Advance ----
 
 #[test]
+fn advance_needs_the_writes_of_its_ready() {
+    let append = |term, index| {
+        let entries = (2..=index).map(|index| Entry { term, index, ..Entry::default() }).collect();
+        Message { term, index: 1, log_term: 1, entries, ..from_2(MessageType::App) }
+    };
+    let conf_state = ConfState::from_voters(vec![1, 2]);
+    let metadata = SnapshotMetadata { conf_state, index: 9, term: 2 };
+    let snapshot = Some(Box::new(Snapshot { metadata, ..Snapshot::default() }));
+    let vote = Message { term: 3, index: 9, log_term: 2, ..from_2(MessageType::Vote) };
+    let cases = [
+        (Message { term: 2, snapshot, ..from_2(MessageType::Snap) }, "snapshot is"),
+        (append(2, 4), "entries are"),
+        // These replace stored entries.
+        (append(3, 3), "entries are"),
+        (append(3, 2), "entries are"),
+        (vote, "hard state is"),
+        (Message { term: 3, ..from_2(MessageType::Heartbeat) }, "hard state is"),
+    ];
+    for (message, missing) in cases {
+        let mut node = node_with(Config::new(1), &[1, 2]);
+        node.step(append(2, 3)).expect("an append");
+        handle(&mut node);
+        node.step(message).expect("a correct message");
+        let ready = node.ready();
+        let text = panic_message(|| node.advance(ready.clone()));
+        assert_eq!(text, format!("Advance before the {missing} stored"));
+        crate::persist(&mut node, &ready);
+        node.advance(ready);
+    }
+}
+
+#[test]
+fn advance_needs_neither_the_commit_index_nor_compacted_entries() {
+    let mut node = node_with(Config::new(1), &[1, 2]);
+    node.step(Message { term: 2, ..from_2(MessageType::Heartbeat) }).expect("a heartbeat");
+    handle(&mut node);
+    let entries = vec![Entry { term: 2, index: 2, ..Entry::default() }];
+    let append = Message { term: 2, index: 1, log_term: 1, entries, ..from_2(MessageType::App) };
+    node.step(Message { commit: 2, ..append }).expect("an append");
+    let ready = node.ready();
+    node.storage_mut().append(&ready.entries);
+    node.storage_mut().compact(2).expect("it is in this Ready");
+    node.advance(ready);
+}
+
+#[test]
 fn ready_and_advance_must_alternate() {
     let mut node = leader_with(Config::new(1));
     assert_eq!(panic_message(|| node.advance(Ready::default())), "Advance without a Ready");
@@ -632,6 +675,7 @@ fn ready_and_advance_must_alternate() {
     let ready = node.ready();
     let text = "two accepted Ready structs without call to Advance";
     assert_eq!(panic_message(|| drop(node.ready())), text);
+    crate::persist(&mut node, &ready);
     node.advance(ready);
     let config = Config { async_storage_writes: true, ..Config::new(1) };
     let mut node = node_with(config, &[1]);

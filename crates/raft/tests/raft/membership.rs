@@ -42,10 +42,7 @@ impl Member {
         let mut messages = Vec::new();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
-            if let Some(snapshot) = &ready.snapshot {
-                self.node.storage_mut().apply_snapshot(snapshot.clone()).expect("newer");
-            }
-            self.node.storage_mut().append(&ready.entries);
+            crate::persist(&mut self.node, &ready);
             messages.append(&mut ready.messages);
             for entry in &ready.committed_entries {
                 if let Some(change) = entry.decode_conf_change().expect("well-formed") {

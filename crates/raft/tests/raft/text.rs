@@ -16,7 +16,7 @@ fn leader() -> RawNode<MemoryStorage> {
     node.campaign().expect("a voter");
     while node.has_ready() {
         let ready = node.ready();
-        node.storage_mut().append(&ready.entries);
+        crate::persist(&mut node, &ready);
         node.advance(ready);
     }
     node
