@@ -166,7 +166,7 @@ impl<S: Storage> Shared<S> {
     /// Applies a tick now, or leaves it to the current holder of the lock.
     pub(crate) fn tick(&self) {
         let increment = |count| if count < PENDING_TICKS_MAX { Some(count + 1) } else { None };
-        if self.pending_ticks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, increment).is_err() {
+        if self.pending_ticks.try_update(Ordering::SeqCst, Ordering::SeqCst, increment).is_err() {
             self.missed_ticks.fetch_add(1, Ordering::SeqCst);
         }
         // Either this thread finds the lock free, or its holder finds the tick after releasing the
