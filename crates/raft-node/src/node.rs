@@ -133,7 +133,7 @@ impl<S: Storage> Node<S> {
     ///
     /// # Errors
     /// [`Error::Stopped`], or an error of [`RawNode::step`]. After `LogLost` the member must not
-    /// continue.
+    /// continue. Do not ignore `LogDiverged` either.
     pub fn step(&self, message: Message) -> Proposal<'_, S> {
         Proposal::new(&self.shared, message)
     }

@@ -244,7 +244,7 @@ impl<S: Storage> RawNode<S> {
     /// Applies a committed configuration change. The application must call this once for each such
     /// entry, in the order of the log; [`Entry::decode_conf_change`] returns it. Until then, this
     /// member appends no further change as a leader, and does not campaign if its log has one.
-    /// Returns the configuration to store with the next snapshot. A new member
+    /// Returns the configuration for a snapshot from this entry up to the next change. A new member
     /// [may need that snapshot now](crate#adding-a-member-after-a-compaction).
     ///
     /// To reject the change, which all members must do alike, pass one that names no member:
@@ -267,7 +267,8 @@ impl<S: Storage> RawNode<S> {
     ///
     /// # Errors
     /// See [`Error`]. A rejected message changes neither the log nor the commit index nor the
-    /// configuration. After [`Error::LogLost`] the member must not continue.
+    /// configuration. After [`Error::LogLost`] the member must not continue. Do not ignore
+    /// [`Error::LogDiverged`] either.
     #[inline]
     pub fn step(&mut self, mut m: Message) -> Result<(), Error> {
         self.raft.validate(&m)?;

@@ -77,6 +77,7 @@ pub trait Storage {
 
     /// Returns the newest snapshot, or the error `SnapshotTemporarilyUnavailable`. Some members
     /// [refuse a snapshot](crate#adding-a-member-after-a-compaction) from before they were added.
+    /// A leader does not send one that is older than the last compacted entry.
     fn snapshot(&self) -> Result<Snapshot, StorageError>;
 
     /// Whether [`Storage::entries`] can return the entry at `index` now. A storage may keep applied
