@@ -56,9 +56,7 @@ pub enum Error {
     /// snapshot or applied entries without the hard state that committed them.
     ///
     /// DIFF(etcd): in etcd the member responds, and may reject the same append for ever.
-    #[error(
-        "raft: committed entry {index} differs from the leader's; was a joining member bootstrapped?"
-    )]
+    #[error("raft: committed entry {index} differs from the leader's; was a joiner bootstrapped?")]
     LogDiverged {
         /// The index of the entry.
         index: u64,
