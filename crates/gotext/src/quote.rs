@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+
 /// `strconv.Quote`, and `%q` for a string.
 #[must_use]
 pub fn quote(text: &[u8]) -> String {
@@ -40,17 +42,16 @@ pub fn escape(text: &str) -> String {
     out
 }
 
-/// `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space, in Rust's
-/// version of Unicode.
+/// `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space.
 #[must_use]
 pub fn is_print(c: char) -> bool {
     if c.is_ascii() {
         return !c.is_ascii_control();
     }
-    // Rust escapes the same categories, and also a mark that has no letter before it.
-    let mut text = [b'a'; 5];
-    let len = 1 + c.encode_utf8(&mut text[1..]).len();
-    str::from_utf8(&text[..len]).is_ok_and(|text| text.escape_debug().eq(['a', c]))
+    !matches!(
+        c.general_category_group(),
+        GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other
+    )
 }
 
 /// Appends a character between quotes of this kind.

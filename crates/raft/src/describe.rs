@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+
 use crate::config::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, NONE};
 use crate::pb::{
     ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType,
@@ -50,17 +52,12 @@ fn push_quoted(text: &mut String, c: char) {
     }
 }
 
-/// Does what Go's `unicode.IsPrint` does, for characters beyond ASCII. The standard library's
-/// `escape_debug` escapes characters that are not printable, but also a combining mark at the
-/// beginning of a string. So the character is put after an `a`.
+/// Does what Go's `unicode.IsPrint` does, for characters beyond ASCII.
 fn is_print(c: char) -> bool {
-    let text: [u8; 5] = {
-        let mut text = [b'a'; 5];
-        c.encode_utf8(&mut text[1..]);
-        text
-    };
-    let text = str::from_utf8(&text[..1 + c.len_utf8()]).unwrap_or_default();
-    text.escape_debug().count() == 2
+    !matches!(
+        c.general_category_group(),
+        GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other
+    )
 }
 
 /// Formats a hard state like `Term:1 Vote:2 Commit:3`; `Vote` is omitted if the member has not

@@ -82,7 +82,7 @@ fn bytes_are_quoted_as_go_quotes_them() {
         (b"\xff\xc3\x28", r#""\xff\xc3(""#),
         ("é 漢 😀 '".as_bytes(), "\"é 漢 😀 '\""),
         // combining marks are printable, spaces other than U+0020 are not
-        ("\u{301}".as_bytes(), "\"\u{301}\""),
+        ("\u{301}\u{345}\u{fe0f}\u{3164}".as_bytes(), "\"\u{301}\u{345}\u{fe0f}\u{3164}\""),
         ("\u{a0}\u{ad}\u{85}".as_bytes(), r#""\u00a0\u00ad\u0085""#),
         ("\u{2028}\u{feff}\u{e000}".as_bytes(), r#""\u2028\ufeff\ue000""#),
         ("\u{e0001}".as_bytes(), r#""\U000e0001""#),
