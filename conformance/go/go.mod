@@ -1,8 +1,9 @@
 module conformance
 
-go 1.26.0
+go 1.27.0
 
-toolchain go1.26.12
+// etcd is released with Go 1.26, and must behave as it does there.
+godebug default=go1.26
 
 require (
 	github.com/golang-jwt/jwt/v5 v5.3.1

@@ -1,6 +1,9 @@
 module raftexample
 
-go 1.26
+go 1.27.0
+
+// etcd is released with Go 1.26, and must behave as it does there.
+godebug default=go1.26
 
 require go.etcd.io/etcd/v3 v3.6.8
 

@@ -30,8 +30,6 @@ fn go(args: &[&str], name: &str, package: &str) -> Result<PathBuf, String> {
     eprintln!("kube: {what}; the first time takes many minutes");
     let mut go = Command::new("go");
     go.current_dir(harness::root().join("conformance/kube"));
-    // An older Go then fetches the release that the module names.
-    go.env("GOTOOLCHAIN", "auto");
     // Linking is quicker without the data for debuggers.
     go.args(args).arg("-ldflags=-w").arg("-o").arg(dir.join(name)).arg(package);
     process::run(&mut go, b"", TIMEOUT)?.success(&what)?;

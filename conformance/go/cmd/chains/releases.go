@@ -5,24 +5,14 @@ package main
 import (
 	"crypto/x509"
 	"crypto/x509/pkix"
-	goversion "go/version"
-	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 )
 
-// isComparable reports whether the running Go has the rules that crates/x509 has for this case. Those are the rules of
-// Go 1.26.8, and that of Go 1.27 for the host bits of IP constraints. Later releases of Go 1.26 may have any of the
-// changes of 1.27.
+// isComparable reports whether Go 1.27 has the rules that crates/x509 has for this case. Those are the rules of
+// Go 1.26.8, and that of Go 1.27 for the host bits of IP constraints.
 func isComparable(r record) bool {
-	if anyCertificate(r, hasHostBits) && goversion.Compare(runtime.Version(), "go1.27.3") < 0 {
-		return false
-	}
-	if goversion.Compare(runtime.Version(), "go1.26.8") <= 0 {
-		return true
-	}
 	host, _ := netip.ParseAddr(strings.Trim(r.Host, "[]"))
 	isRespelled := host.IsValid() && r.Error != "" && host.Unmap().String() != r.Host
 	hasSecondAt := strings.Contains(r.Error, "rfc822Name") && strings.Count(r.Error, "@") > 1
@@ -34,13 +24,6 @@ func anyCertificate(r record, has func(*x509.Certificate) bool) bool {
 	return slices.ContainsFunc(slices.Concat(r.Roots, r.Chain), func(der []byte) bool {
 		c, err := x509.ParseCertificate(der)
 		return err == nil && has(c)
-	})
-}
-
-// hasHostBits reports whether an IP constraint has an address other than the first of its network.
-func hasHostBits(c *x509.Certificate) bool {
-	return slices.ContainsFunc(slices.Concat(c.PermittedIPRanges, c.ExcludedIPRanges), func(n *net.IPNet) bool {
-		return !n.IP.Mask(n.Mask).Equal(n.IP)
 	})
 }
 
