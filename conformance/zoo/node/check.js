@@ -154,7 +154,8 @@ const cases = {
   },
 
   async 'concurrent calls'(on) {
-    const total = 5000;
+    // The nghttp2 in Node.js closes a session that has more than 5,000 frames to send.
+    const total = 4000;
     const calls = [];
     for (let i = 0; i < total; i += 1) calls.push(put(on, `many/${i}`, 'v'));
     const revisions = (await Promise.all(calls)).map((answer) => answer.header.revision);
