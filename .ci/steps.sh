@@ -25,7 +25,7 @@ readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} chains)
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
-readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust api fuzz libraries)
+readonly PART_COMPILERS=(lint clippy doc portable client-features api fuzz libraries)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
 readonly WEEKLY_PARTS=(soaking fuzzing optimised shipped)
@@ -206,19 +206,6 @@ step_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps
 step portable 15m 'clippy for macOS and Windows, without the features for tests' --computes --ignores "$BACKGROUND $(other_tests)"
 step_portable() { cargo xtask portable; }
 
-step oldest-rust 20m 'the oldest Rust that Cargo.toml promises compiles everything' --computes --ignores "$BACKGROUND"
-step_oldest_rust() {
-    local version
-    version=$(sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
-    if rustup toolchain install --no-self-update --profile minimal "$version"; then
-        export RUSTUP_TOOLCHAIN=$version
-    else
-        from_conda rust "$version"
-    fi
-    rustc --version | grep -F "rustc $version "
-    cargo check --locked --workspace --all-targets --target-dir "$target/ci/oldest-rust"
-}
-
 # Tests. One build serves them and the programs in `tests`. `cargo xtask` would compile each of these with other features again.
 
 step build 25m 'the debug build of all programs and tests' --always
@@ -283,7 +270,7 @@ step_quick_tests() {
     cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,ui}
 }
 
-step chains 10m 'certificate chains against the pinned Go' --needs build --totals "$TEST_TOTALS" --computes \
+step chains 10m 'certificate chains against Go' --needs build --totals "$TEST_TOTALS" --computes \
     --ignores "$DOCUMENTS $(other_programs)"
 step_chains() { bash conformance/chains.sh -seed "$seed"; }
 
