@@ -48,7 +48,7 @@ jobs:
     env:
       CI_MACHINE: github-arm64
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --ulimit memlock=8388608 --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes:
         - /usr/local/lib/android:/unused/android
@@ -76,7 +76,7 @@ jobs:
     timeout-minutes: 360
     # The steps install packages of Debian 12 as root, and tests make their own network and mount namespaces.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --ulimit memlock=8388608 --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes:
         - /usr/local/lib/android:/unused/android
@@ -91,16 +91,28 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: conformance/go/go.mod
+          go-version: "1.27"
+          check-latest: true
           cache-dependency-path: conformance/*/go.sum
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v2
-      - name: Install Python and Java
+      # setup-python has no builds for Debian. Debian's Maven is too old, and only downloads the newer one.
+      - name: Install Python and Maven
         run: |
+          micromamba create --yes --quiet --prefix /opt/python --channel conda-forge "python=$(cat .python-version)" pip
+          ln --symbolic /opt/python/bin/python3 /usr/local/bin/
           apt-get update --quiet
-          apt-get install --yes --quiet python3-pip default-jdk-headless maven
+          apt-get install --yes --quiet maven
+          maven=3.10.3
+          mvn --batch-mode --quiet dependency:copy -Dartifact="org.apache.maven:apache-maven:$maven:tar.gz:bin" -DoutputDirectory=/opt
+          tar --extract --file "/opt/apache-maven-$maven-bin.tar.gz" --directory /opt
+          echo "/opt/apache-maven-$maven/bin" >>"$GITHUB_PATH"
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # Keeps the compiled dependencies, but none of our own crates. Each part has a cache of its own, since it builds other profiles.
       - uses: Swatinem/rust-cache@v2

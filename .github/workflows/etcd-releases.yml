@@ -19,6 +19,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: conformance/go/go.mod
+          go-version: "1.27"
+          check-latest: true
           cache: false
       - run: bash .ci/etcd-releases.sh

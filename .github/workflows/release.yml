@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 180
     # buildah and the checks of the packages make namespaces and roots of their own.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
