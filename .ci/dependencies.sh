@@ -12,23 +12,16 @@ foreign_packages() {
     awk -F '"' '/^name = / { name = $2; own[name]++ } /^source = / { own[name]-- } END { for (name in own) if (!own[name]) print name }' Cargo.lock
 }
 
-# files_of PACKAGES: prints the files in the present folder of the packages that match this regular expression. All
-# files of one compilation have the same hash in their names.
-files_of() {
-    local hashes
-    hashes=$(find .fingerprint -maxdepth 1 | sed -nE "s/^.fingerprint\/($1)(-[0-9a-f]{16})\$/\2/p")
-    find .fingerprint build deps -mindepth 1 -maxdepth 1 | grep -F -e "$hashes"
-}
-
 keep() {
-    local profile=$1 key packages
+    local profile=$1 key package
     key=$(cat Cargo.lock Cargo.toml rust-toolchain.toml | sha256sum)
-    if [[ ! -d $target/$profile/deps || -f $cache/$profile.key && $(<"$cache/$profile.key") == "$key" ]]; then return; fi
+    if [[ ! -d $target/$profile/build || -f $cache/$profile.key && $(<"$cache/$profile.key") == "$key" ]]; then return; fi
     echo "Keeping the dependencies of the $profile build in $cache."
     rm -rf "${cache:?}/$profile" "$cache/$profile.key"
-    mkdir "$cache/$profile"
-    packages=$(foreign_packages | paste -s -d '|')
-    (cd "$target/$profile" && files_of "$packages" | xargs cp --archive --parents --target-directory "$cache/$profile")
+    mkdir -p "$cache/$profile/build"
+    for package in $(foreign_packages); do
+        if [[ -d $target/$profile/build/$package ]]; then cp --archive "$target/$profile/build/$package" "$cache/$profile/build"; fi
+    done
     echo "$key" >"$cache/$profile.key"
 }
 

@@ -246,15 +246,14 @@ echo text >>prose/page.md
 MISHAP=edit expect --all 1 '*code *ok*prose *OUTDATED*tool *ok*'
 repeats 'an edit during the run' 'build prose'
 
-# The cache of dependencies. One package has the name of ours in its own, and ours has a test with that package's name.
+# The cache of dependencies. One package has the name of ours in its own.
 printf '%s\n' 'name = "own"' 'name = "own-sys"' 'source = "registry"' >Cargo.lock
 touch Cargo.toml rust-toolchain.toml
-mkdir -p old/debug/{.fingerprint,build}/{own-0000000000000001,own-sys-0000000000000002} old/debug/deps
-touch old/debug/deps/libown_sys-000000000000000{1,2}.rmeta
+mkdir -p old/debug/build/{own/0000000000000001,own-sys/0000000000000002}
 bash .ci/dependencies.sh keep "$folder/old" "$folder/cache" >output
 bash .ci/dependencies.sh restore "$folder/new" "$folder/cache" >output
-record 'a new clone gets the dependencies, and nothing of ours' matches "$(echo new/debug/{.fingerprint,build,deps}/*)" \
-    '*/own-sys-0000000000000002 */own-sys-0000000000000002 */libown_sys-0000000000000002.rmeta'
+record 'a new clone gets the dependencies, and nothing of ours' matches "$(echo new/debug/build/*/*)" \
+    'new/debug/build/own-sys/0000000000000002'
 record 'nothing of ours is in the cache' matches "$(find cache -name '*0000000000000001*')" ''
 
 echo "runner: $passed passed, $failed failed"

@@ -708,7 +708,7 @@ fn both_sides_report_a_snapshot_that_does_not_list_its_recipient() {
         storage.compact(last_index).expect("not compacted yet");
     });
     change(&leader, ConfChangeType::AddNode, 2).expect("possible");
-    let config = Config { app_manages_snapshots: true, ..Config::new(2) };
+    let config = Config { app_manages_recovery: true, ..Config::new(2) };
     let joiner = Node::restart(config, MemoryStorage::new()).expect("a valid config");
     for (from, to) in [(&leader, &joiner), (&joiner, &leader), (&leader, &joiner)] {
         for message in handle(from).0 {

@@ -51,12 +51,16 @@ pub struct Config {
     /// in order and drop none. The content of an append message must be durable before its
     /// `responses` are delivered, whether to other members or to this one.
     pub async_storage_writes: bool,
-    /// The application handles snapshots as etcd's server does: it installs one only after the
-    /// entries that it was given before, and sends only snapshots that list their recipient. Raft
-    /// then passes a snapshot on without waiting for apply, and refuses one that omits this member.
-    /// It also leaves diverged logs to the application, and never returns
-    /// [`Error::LogDiverged`](crate::Error::LogDiverged).
-    pub app_manages_snapshots: bool,
+    /// The application handles snapshots and recovery itself, as etcd's server does.
+    ///
+    /// - It installs a snapshot only after the entries that it was given before, so Raft passes one
+    ///   on without waiting for apply.
+    /// - It sends only snapshots that list their recipient, so Raft refuses any other.
+    /// - At a restart, it raises the commit index over each configuration change that a later one
+    ///   proves committed, so Raft campaigns without waiting for a leader's commit index.
+    /// - It detects diverged logs, so Raft never returns
+    ///   [`Error::LogDiverged`](crate::Error::LogDiverged).
+    pub app_manages_recovery: bool,
     /// Maximum size of the encoded entries in one append message; 0 means one entry per message.
     pub max_size_per_msg: u64,
     /// Maximum size of the encoded committed entries that are passed to the application but not yet
@@ -103,7 +107,7 @@ impl Config {
             heartbeat_tick: 1,
             applied: 0,
             async_storage_writes: false,
-            app_manages_snapshots: false,
+            app_manages_recovery: false,
             max_size_per_msg: NO_LIMIT,
             max_committed_size_per_ready: 0,
             max_uncommitted_entries_size: 0,

@@ -60,7 +60,7 @@
 //! added. Call [`RawNode::report_snapshot`] for each snapshot that was sent. Until then, the leader
 //! may send that member nothing else.
 //!
-//! A member that runs etcd-io/raft, or has [`Config::app_manages_snapshots`], refuses a snapshot
+//! A member that runs etcd-io/raft, or has [`Config::app_manages_recovery`], refuses a snapshot
 //! whose configuration does not list it. For such members, take a snapshot after applying a
 //! configuration change, with the [`ConfState`] that [`RawNode::apply_conf_change`] has returned.
 //! Do so on each member, since any may lead later. Both sides can detect that one is missing: the

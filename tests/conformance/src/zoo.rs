@@ -337,7 +337,9 @@ fn node(dirs: &Dirs, script: &str) -> Command {
 fn install_java(dirs: &Dirs) -> Result<(), String> {
     let mut maven = Command::new("mvn");
     maven.args(["--batch-mode", "--quiet", "--file"]).arg(dirs.source.join("pom.xml"));
-    maven.arg("dependency:copy-dependencies").arg(output_directory(&dirs.cache.join("lib")));
+    maven
+        .args(["validate", "dependency:copy-dependencies"])
+        .arg(output_directory(&dirs.cache.join("lib")));
     step(&mut maven, "mvn dependency:copy-dependencies")
 }
 
@@ -348,7 +350,7 @@ fn output_directory(path: &Path) -> String {
 fn compile_java(dirs: &Dirs) -> Result<(), String> {
     let mut javac = Command::new("javac");
     // The libraries name optional classes and archives that are not installed.
-    javac.args(["-Xlint:all,-classfile,-path", "-Werror"]);
+    javac.args(["--release", "25", "-Xlint:all,-classfile,-path", "-Werror"]);
     javac.arg("-d").arg(dirs.cache.join("classes")).arg("-cp").arg(dirs.cache.join("lib/*"));
     javac.args(
         ["Server.java", "Jetcd.java", "Check.java", "Secure.java"]

@@ -310,7 +310,6 @@ fn go(module: &Path, args: &[&str], output: &Path, package: &str) -> Result<(), 
     go.current_dir(module).args(args).arg("-o").arg(output).arg(package);
     process::run(&mut go, b"", Duration::from_secs(1800))?.success(&name)?;
     let seconds = started_at.elapsed().as_secs_f64();
-    // This may be another release than the module names, as with `GOTOOLCHAIN=local`.
     let mut env = Command::new("go");
     env.current_dir(module).args(["env", "GOVERSION"]);
     let version = process::succeed(&mut env, Duration::from_secs(600))?;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-/// The directory of the build's profile, such as `target/debug`. Test binaries are in its directory
-/// `deps`.
+/// The directory of the build's profile, such as `target/debug`. A test's binary is in its
+/// directory `build/PACKAGE/HASH/out`.
 pub(crate) fn profile_dir() -> PathBuf {
     let test = env::current_exe().expect("the path of the test");
-    test.ancestors().nth(2).expect("a folder of cargo").to_owned()
+    test.ancestors().nth(5).expect("a folder of cargo").to_owned()
 }
 
 /// The directory that cargo keeps for the files of tests, `target/tmp`.

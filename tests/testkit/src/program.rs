@@ -21,14 +21,10 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(1800);
 pub fn program(name: &str) -> PathBuf {
     static CHECKED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-    // Older versions of cargo pass this variable only to the compiler.
     if let Some(path) = env::var_os(format!("CARGO_BIN_EXE_{name}")) {
         return path.into();
     }
     let path = profile_dir().join(name);
-    if env::var("CARGO_PKG_NAME").is_ok_and(|package| package == name) {
-        return path;
-    }
     let mut checked = CHECKED.lock().unwrap_or_else(PoisonError::into_inner);
     if !checked.contains(name) && is_stale(&path, root()) {
         build(name);

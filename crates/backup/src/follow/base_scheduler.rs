@@ -153,6 +153,7 @@ impl<'a, 'session> BaseScheduler<'a, 'session> {
                 *transfer = std::future::ready(Ok(uploaded.clone())).boxed_local();
                 self.add(uploaded.base_snapshot).await?;
                 *pending_snapshot = None;
+                self.history.is_taking_base.set(false);
                 // Even if users change all the time, members send snapshots for only a fifth of the
                 // time.
                 delay = delay.max(4 * uploaded.fetch_duration);

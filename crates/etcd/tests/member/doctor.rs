@@ -1,6 +1,7 @@
 //! Tests what `etcdctl doctor` learns from a member about its settings and its next start.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::process::Command;
 use std::thread;
 
@@ -171,19 +172,22 @@ fn the_doctor_names_its_own_expired_certificate() {
 #[test]
 fn a_unit_is_checked_with_the_rights_of_its_user_and_the_directories_of_systemd() {
     let units = Scratch::new("doctor-units");
-    let check = |lines: &str| {
+    let check = |data_dir: &str, lines: &str| {
         let unit = units.join("etcd.service");
-        let command = "ExecStart=/usr/bin/etcd --data-dir=/var/lib/no-such-member/data";
+        let command = format!("ExecStart=/usr/bin/etcd --data-dir={data_dir}");
         fs::write(&unit, format!("[Service]\nUser=nobody\n{command}{lines}")).expect("a file");
         let mut check = Command::new(env!("CARGO_BIN_EXE_etcd"));
         run(check.arg("check-config").arg(format!("--unit={}", unit.display())))
     };
     assert_eq!(
-        check("\nStateDirectory=no-such-member"),
+        check("/var/lib/no-such-member/data", "\nStateDirectory=no-such-member"),
         (0, "{\"problems\":[],\"starts\":true}\n".into())
     );
-    let (code, report) = check("");
-    assert_contains(&report, "/var/lib/no-such-member/data");
+    let read_only = units.join("read-only");
+    fs::DirBuilder::new().mode(0o555).create(&read_only).expect("a directory");
+    let data_dir = format!("{}/data", read_only.display());
+    let (code, report) = check(&data_dir, "");
+    assert_contains(&report, &data_dir);
     // Only root can take on another user. For others, the answer is unknown.
     assert_eq!(code, i32::from(rustix::process::geteuid().is_root()), "{report}");
 }

@@ -350,10 +350,10 @@ mod tests {
             eventually("the transaction to lock the accounting", || {
                 accounting.is_locked() || transaction.is_finished()
             });
-            // A writer counts as holding the lock as soon as it waits only for readers.
+            // A writer that waits keeps further readers out.
             let writer = scope.spawn(|| accounting.write().set_rules(&Rules::default()));
             eventually("the writer to wait for the accounting", || {
-                accounting.is_locked_exclusive() || writer.is_finished()
+                accounting.try_read().is_none() || writer.is_finished()
             });
             drop(index);
             assert!(transaction.join().expect("no panic"), "the rule has ended between the puts");

@@ -170,7 +170,7 @@ impl<S: Storage> Raft<S> {
     /// leader may repeat its append at once.
     fn check_committed(&self, id: EntryId) -> Result<(), Error> {
         let has_diverged = id.index <= self.log.committed
-            && !self.config.app_manages_snapshots
+            && !self.config.app_manages_recovery
             && self.log.term(id.index).is_ok_and(|term| term != id.term);
         if has_diverged { Err(Error::LogDiverged { index: id.index }) } else { Ok(()) }
     }

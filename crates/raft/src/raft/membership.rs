@@ -122,7 +122,7 @@ impl<S: Storage> Raft<S> {
     /// index. The configuration may be two changes old until a leader sends that index again.
     // DIFF(etcd): etcd campaigns, and may then replace committed entries.
     fn has_lost_commit_index(&self) -> bool {
-        if known_bugs::known_bug!("torn-write-revives-old-membership") {
+        if self.config.app_manages_recovery {
             return false;
         }
         let mut changes = self.log.conf_changes(self.log.committed, self.log.last_index());
@@ -151,7 +151,7 @@ impl<S: Storage> Raft<S> {
         let id = self.config.id;
         let is_new = !self.trk.progress.contains(id);
         conf_state.contains(id)
-            || (is_new && !conf_state.voters.is_empty() && !self.config.app_manages_snapshots)
+            || (is_new && !conf_state.voters.is_empty() && !self.config.app_manages_recovery)
     }
 
     /// Whether a change in the log that the configuration does not include yet concerns a voter.

@@ -56,7 +56,7 @@ impl<S: Storage> Raft<S> {
     #[inline]
     pub(crate) const fn snapshot_awaits_apply(&self) -> bool {
         self.config.async_storage_writes
-            && !self.config.app_manages_snapshots
+            && !self.config.app_manages_recovery
             && self.log.applying > self.log.applied
             && self.log.next_unstable_snapshot().is_some()
     }

@@ -19,7 +19,7 @@ impl Member {
 
     /// Returns a member that refuses a snapshot that does not list it, as in etcd.
     fn strict(id: u64) -> Self {
-        Self::with_config(Config { app_manages_snapshots: true, ..Config::new(id) })
+        Self::with_config(Config { app_manages_recovery: true, ..Config::new(id) })
     }
 
     fn with_config(config: Config) -> Self {

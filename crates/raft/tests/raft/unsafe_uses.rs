@@ -329,8 +329,8 @@ fn a_bootstrap_keeps_the_vote_and_hides_no_member() {
 
 #[test]
 fn an_asynchronous_snapshot_waits_until_the_entries_before_it_are_applied() {
-    let start = |app_manages_snapshots| {
-        let config = Config { async_storage_writes: true, app_manages_snapshots, ..Config::new(1) };
+    let start = |app_manages_recovery| {
+        let config = Config { async_storage_writes: true, app_manages_recovery, ..Config::new(1) };
         let mut node = RawNode::new(config, follower(&[change(AddNode, 4)]).storage().clone())
             .expect("it restarts");
         let apply = node.ready().messages.pop().expect("an entry to apply");

@@ -270,7 +270,7 @@ fn raft_config(options: &Options, applied: u64) -> Config {
         election_tick: options.election_ticks,
         applied,
         async_storage_writes: true,
-        app_manages_snapshots: true,
+        app_manages_recovery: true,
         max_size_per_msg: MESSAGE_BYTES_MAX,
         max_committed_size_per_ready: COMMITTED_BYTES_MAX,
         max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
