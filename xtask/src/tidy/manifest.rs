@@ -66,6 +66,7 @@ const DETERMINISTIC_MAY_USE: &[&str] = &[
     "sha2",
     "slab",
     "thiserror",
+    "unicode-properties",
 ];
 
 /// The deterministic crates that share state with readers, and may use `parking_lot` for that.
