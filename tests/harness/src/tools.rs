@@ -307,6 +307,8 @@ fn go(module: &Path, args: &[&str], output: &Path, package: &str) -> Result<(), 
     let name = format!("go {} {package}", args.join(" "));
     eprintln!("conformance: {name} in {}", module.display());
     let mut go = Command::new("go");
+    // etcd's releases have the former `encoding/json`, whose errors the JSON gateway passes on.
+    go.env("GOEXPERIMENT", "nojsonv2");
     go.current_dir(module).args(args).arg("-o").arg(output).arg(package);
     process::run(&mut go, b"", Duration::from_secs(1800))?.success(&name)?;
     let seconds = started_at.elapsed().as_secs_f64();
