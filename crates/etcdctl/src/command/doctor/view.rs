@@ -34,7 +34,9 @@ fn finding_lines(finding: &Finding, colorizer: Colorizer) -> Vec<String> {
     let mut lines =
         vec![colorizer.on(style, &format!("{label} {}: {}", finding.check, finding.summary))];
     lines.extend(finding.evidence.lines().map(|line| format!("  {line}")));
-    lines.push("  Remedy:".to_owned());
+    if !finding.remedy.is_empty() {
+        lines.push("  Remedy:".to_owned());
+    }
     lines.extend(finding.remedy.lines().map(|line| format!("    {line}")));
     lines
 }
@@ -65,14 +67,25 @@ pub(super) fn summary(report: &Report) -> String {
         ([0, 0, 0], false) => "The state is unknown: not all checks could be made.".to_owned(),
         ([critical, warning, info], _) => {
             let suffix = if is_complete { "" } else { " Not all checks could be made." };
-            let protections = [Check::Protection, Check::Backup].map(Check::name);
-            // The report of a backup that is current and verified has no remedy.
-            let mut findings = report.findings.iter().filter(|finding| !finding.remedy.is_empty());
-            let has_gap = findings.any(|finding| protections.contains(&finding.check));
-            let verdict = if has_gap { " The cluster is not fully protected." } else { "" };
+            let verdict = protection(report);
             format!(
                 "Findings: {critical} critical, {warning} warning, {info} info.{verdict}{suffix}"
             )
         }
     }
+}
+
+/// Says whether the members and the backup protect the cluster, if the report shows that.
+fn protection(report: &Report) -> &'static str {
+    let findings_of =
+        |check: Check| report.findings.iter().filter(move |finding| finding.check == check.name());
+    // The report of a backup that is current and verified has no remedy.
+    let mut findings = findings_of(Check::Protection).chain(findings_of(Check::Backup));
+    if findings.any(|finding| !finding.remedy.is_empty()) {
+        return " The cluster is not fully protected.";
+    }
+    let is_protected = report.passed.contains(&Check::Protection.name())
+        && findings_of(Check::Backup).next().is_some()
+        && report.findings.iter().all(|finding| finding.severity == Severity::Info);
+    if is_protected { " The cluster is protected." } else { "" }
 }
