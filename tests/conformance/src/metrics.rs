@@ -69,6 +69,7 @@ fn changes(observations: &Observations) -> Changes<'_> {
 
 fn is_etcd_metric(series: &str) -> bool {
     let is_ours = series.starts_with("etcd_server_scrub_")
+        || series.starts_with("etcd_server_memory_budget_")
         || ["etcd_log_dropped_lines_total", "etcd_server_disk_available_bytes"].contains(&series);
     (series.starts_with("etcd_") && !is_ours) || series.starts_with("os_fd_")
 }
