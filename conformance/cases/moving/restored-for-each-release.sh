@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # A cluster of etcd is restored from its snapshot with our plain command, and the same release of etcd runs it again.
+# Not with etcd: its plain restore keeps the history.
 . "$(dirname "$0")/../lib.sh"
 for server in "$official"/etcd{-3.5.37,-3.6.18,}; do
     rm -rf data?

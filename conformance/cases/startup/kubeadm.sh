@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # kubeadm writes the first of these lines up to 1.33, and the second from 1.36. In between, the version of the image decides.
+# Not with etcd: 3.7 lacks the flags of the first line.
 . "$(dirname "$0")/../lib.sh"
 make_certificates
 for line in '--experimental-initial-corrupt-check=true --experimental-watch-progress-notify-interval=5s' \
