@@ -10,6 +10,8 @@ eventually etcdctl member promote "$(member_id 1 2)"
 add_standby 3
 serves 3
 standby=$(member_id 1 3)
+# With authentication, a promotion would wait for a quorum to check its permission, and time out.
+etcdctl auth disable
 stop 2
 eventually says 'no leader' etcdctl endpoint status
 

@@ -11,10 +11,13 @@ eventually finds 'n3 has stopped serving'
 ETCDCTL_ENDPOINTS=$(client_url 3) fails etcdctl standby move --yes --allow-fewer
 eventually etcdctl member remove "$(member_id 1 3)"
 
+# Neither the WAL nor a confirmed hash may decide the tie.
+printf '%s\n' 'value("a") = "other"' '' 'put a wrong' '' '' | etcdctl txn
+serves 2
 alter 2
 stop 1
+rm -f "$(data 1)/member/comparison" "$(data 2)/member/comparison"
 for number in 1 2; do run "$number" --self-heal --corrupt-check-time 1s; done
-eventually finds 'needs an operator'
-expect 'none has a majority' in_shell "$advice"
+eventually finds 'no majority decides'
 logs 1 'none has a majority'
-equal "$(follow hashkv REVISION=2 | cut -d, -f2 | sort -u | wc -l)" 2
+expect 'member remove' follow doctor

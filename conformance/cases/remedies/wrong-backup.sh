@@ -10,12 +10,9 @@ back_up_to_store
 etcdctl put b saved
 etcdctl put c second
 serves 3
-# The damaged member goes on serving only in a tie, and if its WAL has the wrong values, too.
-printf '%s\n' 'value("a") = "other"' '' 'put a wrong' 'put b wrong' '' '' | etcdctl txn
-serves 3
 alter 3
-stop 2
-run 3
+# Only a member of etcd goes on serving with wrong data.
+server=$official/etcd run 3
 up 3
 
 # Revision 4 comes from the damaged member, and the base at revision 6 from a sound one.
@@ -23,8 +20,6 @@ ETCDCTL_ENDPOINTS=$(client_url 3) launch 9 etcdutl backup follow 'the store' --h
 eventually says second etcdutl backup get 'the store' c
 stop 9
 ETCDCTL_ENDPOINTS=$(client_url 1) etcdctl put c third
-run 2
-up 2
 launch 9 etcdutl backup follow 'the store' --base-interval 1s
 eventually says 'from a damaged member' etcdutl backup verify 'the store'
 advice=$said

@@ -1,12 +1,14 @@
 //! The scenarios about leases: a leader that is slow for longer than a TTL, leaders that keep
 //! changing, and leaders of etcd.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use harness::grpc::Channel;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{POLL_INTERVAL, TIMEOUT};
@@ -16,12 +18,14 @@ use super::judge::PATIENCE;
 use super::scenario::Scenario;
 
 /// The flag that allows the transactions of [`Scenario::long_apply`].
-pub(super) const MANY_OPERATIONS: &str = "--max-txn-ops=40000";
-/// The maximum number of comparisons in a transaction. More would exceed the size of a request.
-const COMPARISONS_MAX: usize = 40_000;
+pub(super) const MANY_OPERATIONS: &str = "--max-txn-ops=4096";
+/// With more comparisons, a member would refuse a transaction for the keys that it visits.
+const COMPARISONS: usize = 240;
+/// The maximum number of transactions that each member gets at once.
+const BURST_MAX: usize = 1024;
 /// The keys that each comparison reads.
 const COMPARED_KEYS: usize = 4096;
-/// A transaction that takes this long outlasts a lease, even one that was renewed just before.
+/// A wait for apply that takes this long outlasts a lease, even one that was renewed just before.
 const LONG_APPLY: Duration = TTL.saturating_add(Duration::from_secs(2));
 /// A new leader has just checked its quorum after this time. If it is cut off then, it leads for
 /// almost two more election timeouts.
@@ -73,31 +77,43 @@ impl Scenario {
         Ok(response.is_ok_and(|range: pb::RangeResponse| range.kvs.is_empty()))
     }
 
-    /// Sends ever longer transactions to the leader, until one takes longer to apply than a TTL.
+    /// Sends ever larger bursts of slow transactions to all members, until a write at the leader
+    /// waits for them for longer than a TTL.
     pub(super) async fn long_apply(&mut self) -> Result<(), String> {
-        let address = self.cluster.address(self.leader().await?);
-        let channel = Channel::connect_to(&address).await?;
-        let send = async |request: pb::TxnRequest| {
+        let send = |channel: Arc<Channel>, request: pb::TxnRequest| async move {
             let response = channel.unary::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &request).await;
             response.map(drop).map_err(|failure| format!("a transaction has failed: {failure}"))
         };
-        send(transaction(0, COMPARED_KEYS)).await?;
-        let mut comparisons = 16;
-        loop {
-            let started_at = Instant::now();
-            let result = send(transaction(comparisons, 1)).await;
-            let took = started_at.elapsed();
-            self.log_step(&format!("{comparisons} comparisons took {took:.1?}"));
-            if took >= LONG_APPLY {
+        let address = self.cluster.address(self.leader().await?);
+        let leader = Arc::new(Channel::connect_to(&address).await?);
+        send(Arc::clone(&leader), transaction(0, COMPARED_KEYS)).await?;
+        send(Arc::clone(&leader), transaction(COMPARISONS, 1)).await?;
+        let mut count = 8;
+        while count <= BURST_MAX {
+            let mut burst = JoinSet::new();
+            for member in self.cluster.members() {
+                let channel = Arc::new(Channel::connect_to(&self.cluster.address(member)).await?);
+                for _ in 0..count {
+                    burst.spawn(send(Arc::clone(&channel), transaction(COMPARISONS, 1)));
+                }
+            }
+            let mut longest = Duration::ZERO;
+            while !burst.is_empty() && longest < LONG_APPLY {
+                let started_at = Instant::now();
+                // Only the time counts, because the write and the burst may time out.
+                drop(send(Arc::clone(&leader), transaction(0, 1)).await);
+                longest = longest.max(started_at.elapsed());
+                while burst.try_join_next().is_some() {}
+                sleep(POLL_INTERVAL).await;
+            }
+            self.log_step(&format!("a write waited {longest:.1?} for bursts of {count}"));
+            if longest >= LONG_APPLY {
+                burst.shutdown().await;
                 return self.wait_serving(&self.cluster.members()).await;
             }
-            result?;
-            if comparisons == COMPARISONS_MAX {
-                return Err("no transaction takes long enough".to_owned());
-            }
-            let factor = (1.3 * LONG_APPLY.div_duration_f64(took)).min(8.0);
-            comparisons = COMPARISONS_MAX.min((comparisons as f64 * factor) as usize);
+            count *= 2;
         }
+        Err("no burst takes long enough".to_owned())
     }
 
     /// Makes each member the leader, and kills it. The others must not end the leases that it has
