@@ -10,14 +10,12 @@ eventually etcdctl member promote "$(member_id 1 2)"
 add_standby 3
 serves 3
 standby=$(member_id 1 3)
-# With authentication, a promotion would wait for a quorum to check its permission, and time out.
-etcdctl auth disable
 stop 2
 eventually says 'no leader' etcdctl endpoint status
 
 fails script --quiet --return --command 'ETCDCTL_COMMAND_TIMEOUT=1s etcdctl get a --debug' /dev/null
 expect 'no leader' follow 'endpoint status'
-fails script --quiet --return --command "etcdctl member promote $standby --debug" /dev/null
+fails script --quiet --return --command "etcdctl move-leader $standby --debug" /dev/null
 ETCDCTL_COMMAND_TIMEOUT=5s expect 'n2 does not answer' follow doctor
 
 # The list of lost writes is incomplete without a quorum, and without its third argument.

@@ -3,6 +3,9 @@
 
 #[cfg(feature = "tls")]
 use aws_lc_rs::digest::{Context, SHA256};
+// Cargo cannot leave out a dependency when a feature is on.
+#[cfg(feature = "tls")]
+use sha2 as _;
 #[cfg(not(feature = "tls"))]
 use sha2::{Digest as _, Sha256 as Context};
 
