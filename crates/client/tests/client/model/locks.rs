@@ -90,7 +90,7 @@ impl Lock {
     }
 }
 
-/// Who is in the critical section of each lock.
+/// Tracks the clients that are in the critical section of each lock.
 struct Model<'a> {
     world: &'a World<'a>,
     kind: Kind,
