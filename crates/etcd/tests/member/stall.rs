@@ -1,9 +1,11 @@
 //! Tests a member whose disk stalls.
 
+use api::etcdserverpb as pb;
+use testkit::etcd::Failure;
 use testkit::eventually;
 use testkit::injection::{self, Injection};
 
-use crate::support::led_by_first;
+use crate::support::{NO_HEALTH_CHECK, add_member, led_by_first, with_one_leader};
 
 /// Makes each fsync of a process take an hour, until the result is dropped.
 fn stall_syncs(pid: u32) -> Result<Injection, String> {
@@ -36,4 +38,30 @@ fn a_leader_whose_disk_stalls_steps_down() {
     assert_eq!(cluster.agree(), 5);
     let end = cluster.take(leader).quit();
     assert!(end.log().contains("its disk has stalled"), "{}", end.log());
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_knows_each_change_that_a_follower_has_acknowledged() {
+    if let Some(reason) = injection::missing() {
+        return testkit::skip(&format!("a stalled disk, since strace cannot attach: {reason}"));
+    }
+    let cluster = with_one_leader("slow-changes", 3, &[NO_HEALTH_CHECK]);
+    let follower = cluster.follower();
+    let pid = cluster.server(cluster.leader()).pid();
+    let _slow = Injection::start(pid, "fdatasync", "delay_enter=200000").expect("strace attaches");
+    let client = cluster.server(follower).client();
+    let refusal_to_promote = |id| {
+        let request = pb::MemberPromoteRequest { id };
+        match client.call::<pb::MemberPromoteResponse>("Cluster/MemberPromote", &request) {
+            Err(Failure::Status(_, text)) => text,
+            other => panic!("{other:?}"),
+        }
+    };
+    for number in 3..6 {
+        let id = add_member(&cluster, follower, number, true).member.expect("the learner").id;
+        assert!(refusal_to_promote(id).ends_with("in sync with leader"));
+        let _: pb::MemberRemoveResponse =
+            cluster.change(follower, "Cluster/MemberRemove", &pb::MemberRemoveRequest { id });
+        assert_eq!(refusal_to_promote(id), "etcdserver: member not found");
+    }
 }

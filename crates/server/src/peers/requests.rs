@@ -214,6 +214,9 @@ impl PeerRequests {
         if !self.state.is_leader() {
             return Err(Error::NotLeader);
         }
+        // DIFF(etcd): etcd's leader judges by the members that it has applied, so it may not find a
+        // learner whose addition a follower has acknowledged.
+        self.linearizable_read().await?;
         rpc::may_promote(&self.state, self.strict_reconfig_check, id)?;
         self.check_learner_data(id).await?;
         let (request_id, receiver) = self.pending.lock().add_proposal();
