@@ -130,8 +130,48 @@ impl World {
         {
             self.count_event(limitation);
             self.wipe_corrupted();
+            // A learner may get its snapshot only now, and so join the tie.
+            self.run_until_condition(self.now + HEALING_TIMEOUT, "heal", |world| {
+                world.is_healed() || world.tied_learner_in_the_way().is_some()
+            });
+            if let Some(learner) = self.tied_learner_in_the_way() {
+                self.make_room(learner);
+            }
         }
         self.run_until_condition(self.now + HEALING_TIMEOUT, "heal", Self::is_healed);
+    }
+
+    fn is_tied_learner(&self, node: usize) -> bool {
+        self.nodes[node].standing().is_tied() && !self.is_voter(node)
+    }
+
+    fn has_member_without_room(&self) -> bool {
+        self.nodes.iter().any(|host| matches!(host.blocker(), Some(Blocker::NoRoom(_))))
+    }
+
+    /// The learner whose slot a replacement waits for, if a tie keeps it from being promoted.
+    fn tied_learner_in_the_way(&self) -> Option<usize> {
+        let mut nodes = 0..self.nodes.len();
+        nodes.find(|node| self.is_tied_learner(*node) && self.has_member_without_room())
+    }
+
+    /// Removes a learner, as the log of a member that waits for its slot advises. It starts again
+    /// without data once that member has joined.
+    fn make_room(&mut self, learner: usize) {
+        let id = self.nodes[learner].identity.metadata.node_id;
+        self.kill(learner);
+        self.wipe_disk(learner);
+        self.nodes[learner].is_restart_disabled = true;
+        let deadline = self.now + HEALING_TIMEOUT;
+        self.run_until_condition(deadline, "elect a leader", |world| world.leader().is_some());
+        if let Some(leader) = self.leader() {
+            self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
+        }
+        self.run_until_condition(deadline, "replace", |world| {
+            (0..world.plan.members).all(|node| node == learner || world.is_voter(node))
+        });
+        self.nodes[learner].is_restart_disabled = false;
+        self.after(0, Action::Boot(learner));
     }
 
     /// Whether a node must end as a member. The addition of any other may have been lost.
@@ -183,8 +223,7 @@ impl World {
     /// which cannot be promoted, and would keep the slot that a replacement needs.
     fn wipe_corrupted(&mut self) {
         for node in 0..self.nodes.len() {
-            let is_tied_learner = self.nodes[node].standing().is_tied() && !self.is_voter(node);
-            if is_tied_learner || self.nodes[node].has_silent_corruption() {
+            if self.is_tied_learner(node) || self.nodes[node].has_silent_corruption() {
                 self.wipe_disk(node);
                 self.after(0, Action::Boot(node));
             }
