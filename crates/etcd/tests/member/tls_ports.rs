@@ -107,9 +107,17 @@ fn members_and_clients_may_have_certificates_that_are_made_for_them() {
     server.terminate();
 }
 
-/// A cluster as kubeadm starts it, in which all members and clients present certificates.
+/// A cluster as kubeadm starts it, in which all members and clients present certificates. It is in
+/// the middle of an upgrade, so its members have the flags for etcd 3.5 and those for 3.6.
 #[test]
 fn members_of_a_cluster_speak_tls_to_each_other() {
+    const KUBEADM_FLAGS: [[&str; 2]; 2] = [
+        [
+            "--experimental-initial-corrupt-check=true",
+            "--experimental-watch-progress-notify-interval=5s",
+        ],
+        ["--feature-gates=InitialCorruptCheck=true", "--watch-progress-notify-interval=5s"],
+    ];
     let scratch = Scratch::new("tls-cluster");
     let authority = Authority::new(&scratch);
     let host = Host::reserve();
@@ -118,6 +126,7 @@ fn members_of_a_cluster_speak_tls_to_each_other() {
     let members: Vec<String> = (0..3).map(|number| format!("n{number}={}", url(number))).collect();
     let launch = |number: usize| {
         let launch = Launch::new(&scratch.join(&format!("n{number}")));
+        let launch = launch.flags(&KUBEADM_FLAGS[number % 2]).flags(&["--snapshot-count=10000"]);
         with(launch, &[authority.flags(""), authority.flags("peer-")].concat()).flags(&[
             &format!("--name=n{number}"),
             &format!("--listen-peer-urls={}", url(number)),
