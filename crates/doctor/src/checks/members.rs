@@ -27,8 +27,9 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 format!("{} was added, but has never started", member.name()),
                 evidence,
                 [
-                    "# If it runs, its log says why it does not serve, such as a restore to other data.".to_owned(),
-                    "# Start it with --initial-cluster-state=existing, or else:".to_owned(),
+                    "# After a restore, it may have been missed, or restored to other data. Then stop it, move its data".to_owned(),
+                    "# directory away, and restore it like the others: docs/incidents/restore.md#if-a-restored-member-does-not-serve.".to_owned(),
+                    "# If it is new, start it with --initial-cluster-state=existing, or else:".to_owned(),
                     cluster.command(&format!("member remove {id:x}")),
                 ],
             );

@@ -217,7 +217,7 @@ fn truncated_and_foreign_files_are_rejected() {
         [&[][..], b"\x1f\x8b not a database", &[0; 4 * PAGE_BYTES], &backup[..3 * PAGE_BYTES]];
     let other = test_dir.read("other.db");
     let files = unreadable.map(|bytes| (bytes, "The file does not open"));
-    for (bytes, reason) in files.into_iter().chain([(&other[..], "not one of etcd")]) {
+    for (bytes, reason) in files.into_iter().chain([(&other[..], "not a database of etcd")]) {
         test_dir.write(DB, bytes);
         for command in COMMANDS {
             test_dir.fails_with(command, reason);

@@ -33,7 +33,8 @@ const CACHE_ADVICE: &str = "damage on the disk can stay hidden until the machine
 fn corruption_advice(MemberWords { client_url, dir_args, .. }: &MemberWords) -> String {
     format!(
         "run `ETCDCTL_COMMAND_TIMEOUT=10m ETCDCTL_ENDPOINTS={client_url} etcdctl defrag` first, which succeeds while the system's cache still has a good copy. \
-    Otherwise replace the member, or stop it and run `etcdutl backup repair STORE --data-dir {dir_args}`. Do not just restart it: it will not start"
+    Otherwise replace the member, or stop it and run `etcdutl backup repair STORE --data-dir {dir_args}`. \
+    Without a peer or a backup, stop it and run `etcdutl verify {dir_args}`, which prints the commands that keep the most data. Do not just restart it: it will not start"
     )
 }
 

@@ -34,7 +34,7 @@ The exit code is 0 if the file was written, even with parts missing, and otherwi
 
 #[rustfmt::skip]
 const FLAGS: &[Flag] = &[
-    Flag::new("profile-seconds", Kind::Uint, "10", "length of the CPU profiles, which need --enable-pprof on the members (0 is none)"),
+    Flag::new("profile-seconds", Kind::Uint, "10", "length of the CPU profiles, which need --enable-pprof on the members (0 takes no profile)"),
 ];
 
 /// The directory into which the archive unpacks.
