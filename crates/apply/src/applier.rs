@@ -28,7 +28,7 @@ use crate::message::{Compacted, Input, Output, SnapshotView};
 use crate::{AutoCompaction, DefragRatio, Stats};
 
 pub use learner::LearnerSpace;
-pub use restore::{RestoreError, check_database};
+pub use restore::{RestoreError, check_database, check_database_with};
 
 /// Options of an [`Applier`].
 #[derive(Clone, Debug)]

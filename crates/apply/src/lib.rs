@@ -37,7 +37,9 @@ mod stats;
 mod tables;
 mod txn;
 
-pub use applier::{Applier, LearnerSpace, Options, RestoreError, Settings, check_database};
+pub use applier::{
+    Applier, LearnerSpace, Options, RestoreError, Settings, check_database, check_database_with,
+};
 pub use apply_queue::ApplyQueue;
 pub use compactor::AutoCompaction;
 pub use deferred_ranges::UnfinishedReply;

@@ -1,27 +1,45 @@
 //! The hash of a whole database.
 
+use bolt::{Checked, Item};
+
 use crate::backend::{CONSISTENT_INDEX_KEY, TERM_KEY};
 use crate::{Bucket, Error};
 
-/// Calculates the CRC-32C over every bucket's name and then its keys and values, in order.
+/// The CRC-32C over every bucket's name and then its keys and values, in order.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FileHash(pub u32);
+
+impl FileHash {
+    /// Adds what a check of the file has come to.
+    pub fn add(&mut self, checked: Checked<'_>) {
+        self.0 = match checked {
+            Checked::Page => self.0,
+            Checked::Bucket(name) => crc32c::crc32c_append(self.0, name),
+            Checked::Record { key, value, .. } => {
+                crc32c::crc32c_append(crc32c::crc32c_append(self.0, key), value)
+            }
+        };
+    }
+}
+
+/// Calculates the [`FileHash`] of a database.
 ///
 /// `skip` selects records that are left out, by bucket and key: [`skip_local`] for etcd's Hash RPC,
-/// which compares members; the hash of `etcdutl snapshot status` leaves out none.
+/// which compares members.
 pub fn hash(tx: &bolt::ReadTx, skip: impl Fn(&[u8], &[u8]) -> bool) -> Result<u32, Error> {
-    let mut crc = 0;
+    let mut hash = FileHash::default();
     let mut buckets = tx.root()?.cursor();
-    while let Some(item) = buckets.next()? {
-        let Some(bucket) = buckets.bucket()? else { continue };
-        crc = crc32c::crc32c_append(crc, item.key);
-        let mut records = bucket.cursor().in_bulk();
-        while let Some(record) = records.next()? {
-            if !skip(item.key, record.key) {
-                crc = crc32c::crc32c_append(crc, record.key);
-                crc = crc32c::crc32c_append(crc, record.value);
+    while let Some(Item { key: bucket, .. }) = buckets.next()? {
+        let Some(contents) = buckets.bucket()? else { continue };
+        hash.add(Checked::Bucket(bucket));
+        let mut records = contents.cursor().in_bulk();
+        while let Some(Item { key, value, .. }) = records.next()? {
+            if !skip(bucket, key) {
+                hash.add(Checked::Record { bucket, key, value });
             }
         }
     }
-    Ok(crc)
+    Ok(hash.0)
 }
 
 /// Whether a record may differ between members that hold the same data: the records in bucket

@@ -38,7 +38,7 @@ pub use bolt::{CorruptedPage, Leaves};
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use defrag::defrag_space;
-pub use hash::{hash, skip_local};
+pub use hash::{FileHash, hash, skip_local};
 pub use last_request::LastRequest;
 pub use reader::{Reader, Record};
 pub use repair::PageRepairer;

@@ -54,7 +54,11 @@ pub(crate) fn open_checked(file: &File) -> Result<ReadTx> {
     let database = open(file)?;
     let mut count_bytes_read = page_releaser(&database);
     let page_bytes = database.page_size() as usize;
-    let problems = bolt::check_scope(&database, Scope::File, move || count_bytes_read(page_bytes));
+    let problems = bolt::check_scope(&database, Scope::File, move |checked| {
+        if checked == bolt::Checked::Page {
+            count_bytes_read(page_bytes);
+        }
+    });
     match problems.first() {
         Some(corruption) => Err(invalid(corruption)),
         None => Ok(database),

@@ -1,6 +1,6 @@
 //! Checks a whole database for corruption.
 
-use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
+use crate::layout::{FREELIST_NONE, Page, Pointer, freelist_ids};
 use crate::page_set::PageSet;
 use crate::pages::Pages;
 use crate::walk::{Visit, Walk};
@@ -18,6 +18,27 @@ pub enum Scope {
     Buckets,
     /// This page and those below it.
     Subtree(u64),
+}
+
+/// What a check comes to, in the order of the tree. A caller that needs the records too reads them
+/// here, which spares it a second pass over the file. They count only if the check finds no
+/// problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Checked<'a> {
+    /// A page, before it is read. A caller can bound its memory here, with
+    /// [`ReadTx::release_pages`].
+    Page,
+    /// The top-level bucket of this name, before its records.
+    Bucket(&'a [u8]),
+    /// An element of a top-level bucket.
+    Record {
+        /// The name of that bucket.
+        bucket: &'a [u8],
+        /// The key, or the name of a nested bucket.
+        key: &'a [u8],
+        /// The value; empty for a nested bucket.
+        value: &'a [u8],
+    },
 }
 
 #[derive(Debug)]
@@ -39,13 +60,16 @@ struct Checker<'a> {
 /// bytes are.
 #[must_use]
 pub fn check(tx: &ReadTx) -> Vec<Corruption> {
-    check_scope(tx, Scope::File, || {})
+    check_scope(tx, Scope::File, |_| ())
 }
 
-/// Like [`check`], for a part of the database. It calls `before_page` for each page of the tree,
-/// where a caller can bound its memory with [`ReadTx::release_pages`].
+/// Like [`check`], for a part of the database. It calls `observe` with all that it comes to.
 #[must_use]
-pub fn check_scope(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> Vec<Corruption> {
+pub fn check_scope<'a>(
+    tx: &'a ReadTx,
+    scope: Scope,
+    mut observe: impl FnMut(Checked<'a>),
+) -> Vec<Corruption> {
     let pages = tx.pages();
     let meta = &pages.meta;
     let page = match scope {
@@ -60,14 +84,37 @@ pub fn check_scope(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> 
         if checker.problems.len() >= PROBLEMS_MAX {
             break;
         }
-        before_page();
-        let result = checker.check_page(&visit, scope);
+        observe(Checked::Page);
+        let result = checker.check_page(&visit, scope).map(|page| {
+            if let [bucket] = *checker.walk.bucket() {
+                observe_records(&visit, bucket, page, &mut observe);
+            }
+        });
         checker.record_error(result);
     }
     if let Some(free_set) = free_set {
         checker.check_freelist(&free_set, scope);
     }
     checker.problems
+}
+
+/// Passes on what a page of the top-level bucket `bucket` has.
+fn observe_records<'a>(
+    visit: &Visit<'a>,
+    bucket: &'a [u8],
+    page: Page<'a>,
+    observe: &mut impl FnMut(Checked<'a>),
+) {
+    if visit.name().is_some() {
+        observe(Checked::Bucket(bucket));
+    }
+    if !page.is_leaf() {
+        return;
+    }
+    for element in (0..page.count()).filter_map(|index| page.leaf_element(index)) {
+        let value = if element.bucket { &[] } else { element.value };
+        observe(Checked::Record { bucket, key: element.key, value });
+    }
 }
 
 impl<'a> Checker<'a> {
@@ -82,7 +129,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn check_page(&mut self, visit: &Visit<'a>, scope: Scope) -> Result<(), Error> {
+    fn check_page(&mut self, visit: &Visit<'a>, scope: Scope) -> Result<Page<'a>, Error> {
         self.leaf_levels.truncate(visit.nesting + usize::from(visit.level > 0));
         self.leaf_levels.resize(visit.nesting + 1, None);
         let page = self.walk.read(visit)?;
@@ -92,7 +139,7 @@ impl<'a> Checker<'a> {
         })?;
         self.walk.descend(visit, page)?;
         if !page.is_leaf() || page.count() == 0 {
-            return Ok(());
+            return Ok(page);
         }
         if *self.leaf_levels[visit.nesting].get_or_insert(visit.level) != visit.level {
             self.report(page.id, "leaf lies at another depth than the first leaf of its bucket");
@@ -102,7 +149,7 @@ impl<'a> Checker<'a> {
         if is_top_level && (0..page.count()).any(is_value) {
             self.report(page.id, "a value among the top-level buckets");
         }
-        Ok(())
+        Ok(page)
     }
 
     /// Reads the file's freelist, and marks the pages of the list itself as reached.

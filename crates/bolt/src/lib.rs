@@ -68,7 +68,7 @@ pub mod surgery;
 mod walk;
 mod write;
 
-pub use check::{Scope, check, check_scope};
+pub use check::{Checked, Scope, check, check_scope};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
 pub use db::{Db, FILE_MODE, Options, open_locked, open_read_only, read_file, read_if_initialised};

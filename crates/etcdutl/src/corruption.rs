@@ -4,7 +4,7 @@
 //! the corruption in other commands.
 
 use backend::Bucket;
-use bolt::{ReadTx, Scope};
+use bolt::{Checked, ReadTx, Scope};
 use mvcc::Rev;
 
 use crate::failure::{Failure, Result, Words};
@@ -33,7 +33,7 @@ pub(crate) fn explain(error: impl Into<Failure>) -> Failure {
 }
 
 pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Corruption> {
-    progress::step("checking the pages of the database", || bolt::check_scope(file, scope, || {}))
+    progress::step("checking the pages of the database", || bolt::check_scope(file, scope, |_| ()))
 }
 
 /// Fails unless every record of every bucket can be read.
@@ -45,8 +45,8 @@ pub(crate) fn check_buckets(file: &ReadTx) -> Result {
 }
 
 /// Fails if a page is corrupted. The message then says what is left of each bucket.
-pub(crate) fn check(file: &ReadTx) -> Result {
-    let errors = bolt::check(file);
+pub(crate) fn check<'a>(file: &'a ReadTx, observe: impl FnMut(Checked<'a>)) -> Result {
+    let errors = bolt::check_scope(file, Scope::File, observe);
     if errors.is_empty() {
         return Ok(());
     }

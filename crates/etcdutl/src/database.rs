@@ -117,14 +117,24 @@ pub(crate) fn open_unchecked(path: &Path, timeout: LockTimeout) -> Result<bolt::
 /// exists.
 pub(crate) fn open_for_reading(path: &Path, timeout: LockTimeout) -> Result<bolt::ReadTx> {
     let file = open_unchecked(path, timeout)?;
-    progress::step("checking the pages of the database", || corruption::check(&file))?;
-    if file.bucket(Bucket::Key.name())?.is_none() {
-        return Err(Failure::new(format!(
-            "{} is a bbolt database, but not one of etcd: it has no bucket \"key\"",
-            path.display()
-        )));
-    }
+    check(&file, |_| ())?;
     Ok(file)
+}
+
+/// Fails unless a file is an intact etcd database. `observe` gets its records on the way.
+pub(crate) fn check<'a>(file: &'a bolt::ReadTx, observe: impl FnMut(bolt::Checked<'a>)) -> Result {
+    progress::step("checking the pages of the database", || corruption::check(file, observe))?;
+    if file.bucket(Bucket::Key.name())?.is_none() {
+        let problem = format!(
+            "{} has no bucket \"key\", so it is not a database of etcd, or has never had a commit",
+            file.path().display()
+        );
+        return Err(Failure::new(problem).with_advice(
+            "If a member has stopped just after its first start, start it again: its writes are \
+             still in the WAL.",
+        ));
+    }
+    Ok(())
 }
 
 /// A database that is open for writing.

@@ -49,6 +49,7 @@ pub use hash::KvHash;
 pub use prefix_scan::{PrefixScan, PrefixSize};
 pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
+pub use restore::RecordCheck;
 pub use rev::Rev;
 pub use saved_index::SavedIndex;
 pub use store::Store;

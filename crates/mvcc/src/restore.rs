@@ -24,6 +24,8 @@ use crate::{Error, Rev};
 
 /// The size of a batch: small enough for the CPU's cache.
 const BATCH_BYTES: usize = 1 << 20;
+/// A start ignores the records before this one, as etcd does.
+const FIRST_REV: Rev = Rev::first_of(1);
 const OUT_OF_ORDER: Error = Error::Corrupted { bucket: "key", what: "the revisions do not ascend" };
 
 /// The content of bucket `key`.
@@ -83,11 +85,42 @@ fn restore_index(
     Ok(Restored { index, digests: Digests::default(), revision, leases, leaves })
 }
 
-/// Reads all records like [`restore`], but keeps none. Returns the revision of the newest.
-pub(crate) fn check(backend: &backend::Reader) -> Result<i64, Error> {
-    let mut revision = 1;
-    scan(backend, |_, _, entry| revision = entry.change.rev().main)?;
-    Ok(revision)
+/// Reads the records of bucket `key` as a start does, but keeps none.
+#[derive(Debug)]
+pub struct RecordCheck {
+    /// The revision of the last record, or the first error.
+    last: Result<Rev, Error>,
+}
+
+impl Default for RecordCheck {
+    fn default() -> Self {
+        Self { last: Ok(Rev::default()) }
+    }
+}
+
+impl RecordCheck {
+    /// The check of all records of a database.
+    #[must_use]
+    pub fn of(backend: &backend::Reader) -> Self {
+        let mut last = Rev::default();
+        let result = scan(backend, |record, _, _| last = record.position.0);
+        Self { last: result.map(|_| last) }
+    }
+
+    /// Adds the next record.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) {
+        if let Ok(last) = &mut self.last
+            && key >= &FIRST_REV.to_key()[..]
+            && let Err(error) = read_next(last, key, value)
+        {
+            self.last = Err(error);
+        }
+    }
+
+    /// The revision of the newest record; 1 if there are none.
+    pub(crate) fn finish(self) -> Result<i64, Error> {
+        self.last.map(|last| last.main.max(1))
+    }
 }
 
 /// Calls `visit` with each record, the client's key in it and its entry, in revision order.
@@ -96,22 +129,29 @@ fn scan(
     mut visit: impl FnMut(StoredRecord<'_>, &[u8], IndexEntry),
 ) -> Result<Option<Box<Leaves>>, Error> {
     let mut previous = Rev::default();
-    let mut visit_record = |key: &[u8], value: &[u8]| {
-        let position @ (rev, _) = parse_revision_key(key)?;
-        // Without checksums, the pages may have their records in any order.
-        if rev <= std::mem::replace(&mut previous, rev) {
-            return Err(OUT_OF_ORDER);
-        }
-        let (client_key, entry) = decode_record(position, value)?;
-        visit(StoredRecord { position, key, value }, client_key, entry);
-        Ok(())
-    };
     let mut result = Ok(());
-    let leaves = backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |key, value| {
-        result = visit_record(key, value);
+    let leaves = backend.scan_at_start(Bucket::Key, &FIRST_REV.to_key(), |key, value| {
+        result = read_next(&mut previous, key, value)
+            .map(|(record, client_key, entry)| visit(record, client_key, entry));
         if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     result.map(|()| leaves)
+}
+
+/// Reads the record that follows the revision `previous`, and advances that.
+#[inline]
+fn read_next<'a>(
+    previous: &mut Rev,
+    key: &'a [u8],
+    value: &'a [u8],
+) -> Result<(StoredRecord<'a>, &'a [u8], IndexEntry), Error> {
+    let position @ (rev, _) = parse_revision_key(key)?;
+    // Without checksums, the pages may have their records in any order.
+    if rev <= std::mem::replace(previous, rev) {
+        return Err(OUT_OF_ORDER);
+    }
+    let (client_key, entry) = decode_record(position, value)?;
+    Ok((StoredRecord { position, key, value }, client_key, entry))
 }
 
 fn decode_record(

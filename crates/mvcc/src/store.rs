@@ -12,7 +12,7 @@ use crate::compact::{
 use crate::digests::Digests;
 use crate::index::Index;
 use crate::quota::Maintenance;
-use crate::restore::Restored;
+use crate::restore::{RecordCheck, Restored};
 use crate::shared::Shared;
 use crate::{CompactionProgress, Error, Reader, SavedIndex, WriteTxn, restore};
 
@@ -71,11 +71,12 @@ impl Store {
     }
 
     /// Checks that a store can be restored from a database, without the memory for its index.
+    /// `records` has seen all of its records.
     ///
     /// # Errors
     /// If the backend fails or is corrupted.
-    pub fn check(backend_reader: backend::Reader) -> Result<(), Error> {
-        let revision = restore::check(&backend_reader)?;
+    pub fn check(backend_reader: backend::Reader, records: RecordCheck) -> Result<(), Error> {
+        let revision = records.finish()?;
         Self::load(backend_reader, Index::default(), Digests::default(), revision).map(drop)
     }
 

@@ -15,8 +15,8 @@
 use std::io;
 use std::path::Path;
 
-use backend::{Backend, ConsistentIndex};
-use bolt::{ReadTx, Scope};
+use backend::{Backend, Bucket, ConsistentIndex};
+use bolt::{Checked, ReadTx, Scope};
 use cluster::{Cluster, LoggedMembers};
 use known_bugs::known_bug;
 use platform::{Disk, Open};
@@ -89,12 +89,20 @@ fn read<D: Disk>(dir: &DataDir<D>, path: &Path) -> Result<ReadTx, Refusal> {
     Ok(bolt::read_file(file, path)?)
 }
 
-/// Reads all pages, and the records that a start reads.
+/// Reads all pages and the records that a start reads, in one pass.
 fn check_contents(file: ReadTx) -> Result<(), Refusal> {
-    if let Some(corruption) = bolt::check_scope(&file, Scope::Buckets, || {}).into_iter().next() {
+    let mut records = mvcc::RecordCheck::default();
+    let problems = bolt::check_scope(&file, Scope::Buckets, |checked| {
+        if let Checked::Record { bucket, key, value } = checked
+            && bucket == Bucket::Key.name()
+        {
+            records.add(key, value);
+        }
+    });
+    if let Some(corruption) = problems.into_iter().next() {
         return Err(bolt::Error::Corrupted(Box::new(corruption)).into());
     }
-    Ok(apply::check_database(file)?)
+    Ok(apply::check_database_with(file, records)?)
 }
 
 fn disk_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> wal::Error {

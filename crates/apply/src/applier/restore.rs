@@ -243,13 +243,25 @@ impl Applier {
 /// # Errors
 /// If the database is corrupted or its disk failed.
 pub fn check_database(file: bolt::ReadTx) -> Result<(), RestoreError> {
+    let records = mvcc::RecordCheck::of(&backend::Reader::of_file(file.clone()));
+    check_database_with(file, records)
+}
+
+/// Like [`check_database`], if `records` has seen the bucket `key` already.
+///
+/// # Errors
+/// If the database is corrupted or its disk failed.
+pub fn check_database_with(
+    file: bolt::ReadTx,
+    records: mvcc::RecordCheck,
+) -> Result<(), RestoreError> {
     let mut backend =
         Backend::of_file(file, backend::Options::default()).map_err(mvcc::Error::from)?;
     Cluster::restore(&backend)?;
     Lessor::restore(&backend, Options::default().lease_ttl_min)?;
     Alarms::restore(&backend)?;
     auth::Store::restore(&mut backend)?;
-    Ok(Store::check(backend.reader())?)
+    Ok(Store::check(backend.reader(), records)?)
 }
 
 /// Restores the keys, and attaches them to their leases.

@@ -217,10 +217,26 @@ fn compare(bucket: &Bucket<'_>, model: &Model) {
 }
 
 fn verify(tx: &ReadTx, model: &Model) {
-    let problems = bolt::check(tx);
+    let mut observed = Vec::new();
+    let problems = bolt::check_scope(tx, bolt::Scope::File, |checked| {
+        observed.extend(Some(checked).filter(|checked| *checked != bolt::Checked::Page));
+    });
     assert!(problems.is_empty(), "{problems:?}");
+    assert!(observed == top_level_records(tx), "the check passes on what cursors read");
     assert_eq!(bolt::malformed_pages(tx).expect("a sound tree"), []);
     compare(&tx.root().expect("root"), model);
+}
+
+fn top_level_records(tx: &ReadTx) -> Vec<bolt::Checked<'_>> {
+    let mut records = Vec::new();
+    for bucket in tx.buckets().expect("a root") {
+        records.push(bolt::Checked::Bucket(bucket));
+        let mut cursor = tx.cursor(bucket).expect("a sound bucket").expect("it is listed");
+        while let Some(Item { key, value, .. }) = cursor.next().expect("a sound page") {
+            records.push(bolt::Checked::Record { bucket, key, value });
+        }
+    }
+    records
 }
 
 /// Checks that a copy of a view is a complete database with the same elements.

@@ -1,7 +1,10 @@
 //! The commands `snapshot status` and `hashkv`, which only read a database.
 
+use std::hash::{BuildHasher as _, Hash, Hasher};
+
 use api::key_value::KeyValueRef;
-use backend::{Bucket, Reader};
+use backend::{Bucket, FileHash, Reader};
+use bolt::Checked;
 use cobra::Input;
 use foldhash::HashSet;
 use mvcc::Rev;
@@ -15,11 +18,22 @@ use crate::{progress, snapshot_file};
 pub(crate) fn status(input: &Input) -> Result {
     let path = file_argument(input, "snapshot status")?;
     let format = Format::of(input)?;
-    let file = database::open_for_reading(path, LockTimeout::of(input))?;
+    let file = database::open_unchecked(path, LockTimeout::of(input))?;
+    let mut hash = FileHash::default();
+    let mut stats = Ok(KeyStats::default());
+    database::check(&file, |checked| {
+        hash.add(checked);
+        if let Checked::Record { bucket, key, value } = checked
+            && bucket == Bucket::Key.name()
+            && let Ok(so_far) = &mut stats
+            && let Err(failure) = so_far.add(key, value)
+        {
+            stats = Err(failure);
+        }
+    })?;
     snapshot_file::check_hash(path)?;
-    let hash = progress::step("hashing the database", || backend::hash(&file, |_, _| false))?;
-    let KeyStats { revision, keys } =
-        progress::step("counting the keys", || last_revision_and_keys(&file))?;
+    let FileHash(hash) = hash;
+    let (revision, keys) = stats.map(|stats| (stats.revision, stats.keys.len()))?;
     let size = file.size();
     let version = cluster::load_storage_version(&Reader::of_file(file))?
         .map(|storage_version| storage_version.to_string());
@@ -33,38 +47,49 @@ pub(crate) fn status(input: &Input) -> Result {
     Ok(())
 }
 
-struct KeyStats {
+#[derive(Default)]
+struct KeyStats<'a> {
+    /// The revision of the last record.
     revision: i64,
-    keys: usize,
+    /// The keys that are not deleted.
+    keys: HashSet<HashedKey<'a>>,
 }
 
-/// The revision of the last record, and the number of keys that are not deleted.
-fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<KeyStats> {
-    let Some(mut records) = file.cursor(Bucket::Key.name())? else {
-        return Ok(KeyStats { revision: 0, keys: 0 });
-    };
-    let mut revision = 0;
-    let mut keys = HashSet::default();
-    while let Some(record) = records.next()? {
+impl<'a> KeyStats<'a> {
+    /// Adds the next record of the bucket `key`.
+    fn add(&mut self, record_key: &[u8], record: &'a [u8]) -> Result {
         let corrupted = |reason: &str| {
-            let key = gotext::quote(record.key);
+            let key = gotext::quote(record_key);
             Failure::new(format!(
                 "error during bucket key iteration, name: \"key\" err: {reason} key: {key}"
             ))
         };
         let (rev, is_tombstone) =
-            Rev::from_key(record.key).ok_or_else(|| corrupted("cannot parse revision"))?;
-        let key = KeyValueRef::decode(record.value)
-            .map_err(|_| corrupted("cannot unmarshal value,"))?
-            .key;
-        revision = rev.main;
+            Rev::from_key(record_key).ok_or_else(|| corrupted("cannot parse revision"))?;
+        let key =
+            KeyValueRef::decode(record).map_err(|_| corrupted("cannot unmarshal value,"))?.key;
+        let key = HashedKey { hash: self.keys.hasher().hash_one(key), key };
+        self.revision = rev.main;
         if is_tombstone {
-            keys.remove(key);
+            self.keys.remove(&key);
         } else {
-            keys.insert(key);
+            self.keys.insert(key);
         }
+        Ok(())
     }
-    Ok(KeyStats { revision, keys: keys.len() })
+}
+
+/// A key in the file with its hash, so that a growing set need not read the file again.
+#[derive(PartialEq, Eq)]
+struct HashedKey<'a> {
+    hash: u64,
+    key: &'a [u8],
+}
+
+impl Hash for HashedKey<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.hash);
+    }
 }
 
 /// DIFF(etcd): the upstream tool writes to the file, after which the SHA-256 of a backup is wrong.

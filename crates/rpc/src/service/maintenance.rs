@@ -195,10 +195,8 @@ pub(crate) fn on_view(
     let header = Some(reactor.header(view.revision));
     Ok(spawn::blocking(reactor, call, Bytes::new(), move |frame, _| {
         let started_at = Instant::now();
-        let hash = backend::hash(&view.tx, |bucket, key| {
-            bucket == b"meta" && matches!(key, b"consistent_index" | b"term" | b"storageVersion")
-        })
-        .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
+        let hash = backend::hash(&view.tx, backend::skip_local)
+            .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
         metrics.mvcc_hash_duration_seconds.observe(started_at.elapsed().as_secs_f64());
         let response = pb::HashResponse { header, hash };
         frame.set_message(&response).map(|_| ()).map_err(unary_too_large)
