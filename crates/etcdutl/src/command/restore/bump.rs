@@ -11,6 +11,7 @@ use raft::Entry;
 use replica::survey::Survey;
 
 use crate::failure::{Failure, Result};
+use crate::log;
 
 /// What decides the bump of a restore.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +35,12 @@ impl Bump {
                 let highest = old.map_or(highest, |old| old.revision.max(highest));
                 Some(mvcc::fresh_revision(highest, OsClock::new().unix_time()))
             }
-            None => latest.checked_add(common_bump(latest, highest)),
+            None => {
+                if old.is_none() && self.highest_backed_up == 0 {
+                    warn_of_earlier_restores(latest);
+                }
+                latest.checked_add(common_bump(latest, highest))
+            }
         };
         let Some(bumped) = bumped.filter(|bumped| *bumped <= mvcc::BUMPED_REVISION_MAX) else {
             return Err(Failure::arguments(format!(
@@ -45,6 +51,17 @@ impl Bump {
         old.map_or(Ok(()), |old| old.check_not_reused(latest, bumped))?;
         Ok(bumped)
     }
+}
+
+/// Neither a snapshot nor an empty directory shows an earlier restore. Only the operator knows of
+/// one, and can give the clock's bump to all members.
+fn warn_of_earlier_restores(latest: i64) {
+    let bump = mvcc::fresh_revision(latest, OsClock::new().unix_time()) - latest;
+    let message = format!(
+        "if the cluster was already restored or forced since this snapshot, this restore reuses \
+         revisions; in that case, restore all members with the same --bump-revision={bump}"
+    );
+    log::warn(&message, &[]);
 }
 
 /// A bump from `latest` to well beyond `highest`. It is rounded to whole default bumps, so members

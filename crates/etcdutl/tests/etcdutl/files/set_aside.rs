@@ -113,6 +113,19 @@ fn a_restore_does_not_reuse_the_revisions_of_the_old_data() {
 }
 
 #[test]
+fn without_old_data_a_restore_of_several_members_names_a_bump_beyond_earlier_ones() {
+    let test_dir = TestDir::new("earlier-restore");
+    let restore = |flags: &str| test_dir.succeeds(&format!("snapshot restore backup.db {flags}"));
+    let log = restore(&format!("--data-dir first {PAIR}"));
+    let advised = log.split_once("with the same --bump-revision=").expect("a warning").1;
+    let bump: i64 = advised.lines().next().expect("a line").parse().expect("a number");
+    assert!(bump > 2 * mvcc::DEFAULT_BUMP, "{log}");
+    for flags in [&format!("--data-dir second {PAIR} --bump-revision={bump}"), "--data-dir alone"] {
+        assert!(!restore(flags).contains("reuses revisions"), "{flags}");
+    }
+}
+
+#[test]
 fn a_single_member_exceeds_old_data_that_is_ahead_of_the_clock() {
     let test_dir = TestDir::new("set-aside-ahead");
     test_dir.succeeds(&format!("{RESTORE} --bump-revision=8000000000000000"));
