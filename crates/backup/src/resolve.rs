@@ -190,8 +190,13 @@ fn timeline_with_revision<'a>(
     match Vec::from_iter(catalog.timelines.iter().filter(contains_revision)).as_slice() {
         [] => {
             let hint = unix_time_hint(revision).map(|hint| format!("{hint}. ")).unwrap_or_default();
+            let is_later = |timeline: &Timeline| timeline.end().revision < revision;
+            let delay = match catalog.timelines.iter().all(is_later) {
+                true => "A new write reaches it only after the follower's --flush-interval. ",
+                false => "",
+            };
             Err(Error::Rejected(format!(
-                "revision {revision} is not in the backup. {hint}{}",
+                "revision {revision} is not in the backup. {hint}{delay}{}",
                 advice(arguments)
             )))
         }

@@ -13,6 +13,8 @@ use crate::{DIR_MODE, FILE_MODE};
 
 /// The only entry of a data directory that a member uses.
 pub const MEMBER: &str = "member";
+/// The beginning of the names beside [`MEMBER`] under which a restore keeps the old data.
+pub const SET_ASIDE_PREFIX: &str = "set-aside-";
 /// The quarantine directory for corrupted data, in [`MEMBER`].
 pub const CORRUPTED_QUARANTINE: &str = "damaged";
 /// How much of a state file is read. A longer one is corrupted.

@@ -63,7 +63,7 @@ fn report_absence(cluster: &Cluster<'_>, results: &mut CheckResults) {
     };
     let remedy = [
         "# Snapshot files do not count here. Set up a continuous backup as in docs/operate/backup.md#set-up.",
-        "# If there is one, check it with etcdutl backup list.",
+        "# If there is one, read its log. After a restore or a failover, it waits for --accept-cluster-id.",
     ];
     results.add_finding(Info, summary, evidence, remedy);
 }

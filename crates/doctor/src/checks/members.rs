@@ -27,8 +27,8 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 format!("{} was added, but has never started", member.name()),
                 evidence,
                 [
-                    "# After a restore, it may have been missed, or restored to other data. Then stop it, move its data".to_owned(),
-                    "# directory away, and restore it like the others: docs/incidents/restore.md#if-a-restored-member-does-not-serve.".to_owned(),
+                    "# If it runs after a restore, it was missed or has other data, and has not started in this cluster.".to_owned(),
+                    "# Then stop it, and restore it like the others, as in docs/incidents/restore.md#if-a-restored-member-does-not-serve.".to_owned(),
                     "# If it is new, start it with --initial-cluster-state=existing, or else:".to_owned(),
                     cluster.command(&format!("member remove {id:x}")),
                 ],

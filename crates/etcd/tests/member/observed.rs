@@ -46,6 +46,7 @@ fn a_foreign_file_in_the_data_directory_is_logged_and_kept() {
     let foreign = scratch.data().join("notes.txt");
     launch.start().terminate();
     std::fs::write(&foreign, "mine").expect("a file");
+    std::fs::create_dir(scratch.data().join("set-aside-1")).expect("what a restore leaves");
     let warnings = unexpected_warnings(&[launch.start().terminate()]);
     let [warning] = warnings.as_slice() else { panic!("{warnings:?}") };
     assert!(

@@ -13,7 +13,8 @@ use super::file_argument;
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::printer::{Column, Format};
-use crate::{progress, snapshot_file};
+use crate::snapshot_file::{self, Trailer};
+use crate::{log, progress};
 
 pub(crate) fn status(input: &Input) -> Result {
     let path = file_argument(input, "snapshot status")?;
@@ -31,7 +32,11 @@ pub(crate) fn status(input: &Input) -> Result {
             stats = Err(failure);
         }
     })?;
-    snapshot_file::check_hash(path)?;
+    if matches!(snapshot_file::check_hash(path)?, Trailer::Missing) {
+        let message =
+            "the file does not end with a snapshot's hash, so a restore needs --skip-hash-check";
+        log::warn(message, &[]);
+    }
     let FileHash(hash) = hash;
     let (revision, keys) = stats.map(|stats| (stats.revision, stats.keys.len()))?;
     let size = file.size();

@@ -270,7 +270,9 @@ fn commands_that_read_a_snapshot_report_a_wrong_hash() {
     }
     assert!(test_dir.succeeds("bbolt compact bad.db -o copy.db").contains("snapshot is wrong"));
     test_dir.write("bare.db", &intact[..intact.len() - 32]);
-    assert!(test_dir.succeeds("verify bare.db").contains("needs --skip-hash-check"));
+    for line in ["verify bare.db", "snapshot status bare.db"] {
+        assert!(test_dir.succeeds(line).contains("needs --skip-hash-check"), "{line}");
+    }
     test_dir.write(DB, &[test_dir.read(DB), vec![0; 32]].concat());
     test_dir.succeeds("verify data");
 }

@@ -8,7 +8,7 @@ use cluster::{Cluster, hex};
 use daemon::log::List;
 use gotext::std_duration;
 use platform::{Disk, OsDisk, Resources};
-use replica::data_dir::{MEMBER, StateFile};
+use replica::data_dir::{MEMBER, SET_ASIDE_PREFIX, StateFile};
 use tracing::{info, warn};
 
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};
@@ -72,7 +72,9 @@ pub(crate) fn data_dir(config: &Config) -> bool {
     }
     // If the directory can't be listed, startup soon fails with the reason.
     let names = OsDisk.list(&data_dir).unwrap_or_default();
-    for name in names.iter().filter(|name| !DATA_DIR_ENTRIES.contains(&name.as_str())) {
+    let is_known =
+        |name: &str| DATA_DIR_ENTRIES.contains(&name) || name.starts_with(SET_ASIDE_PREFIX);
+    for name in names.iter().filter(|name| !is_known(name)) {
         warn!(filename = name, "data-dir" = %path, "found invalid file under data directory");
     }
     let files = config.files();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use platform::fs::{self, DirEntry, Stat as _};
 use platform::{Disk, OsDisk};
 use replica::DIR_MODE;
-use replica::data_dir::MEMBER;
+use replica::data_dir::{MEMBER, SET_ASIDE_PREFIX};
 use replica::survey::{Access, Locked};
 
 use super::bump::OldRevision;
@@ -24,7 +24,6 @@ use crate::log;
 
 /// The name of the old `member` directory's hard links until they are complete.
 const LINKS: &str = "member.tmp";
-const PREFIX: &str = "set-aside-";
 /// How to restore a member with a dedicated WAL directory.
 pub(super) const SEPARATE_WAL_ADVICE: &str = "If the member runs with --wal-dir, move the contents of that folder and of the data \
     directory away, and restore with --wal-dir instead of --set-aside.";
@@ -49,7 +48,7 @@ impl OldDataDir {
             entry
                 .file_name()
                 .to_str()
-                .is_some_and(|name| name == MEMBER || name.starts_with(PREFIX))
+                .is_some_and(|name| name == MEMBER || name.starts_with(SET_ASIDE_PREFIX))
         })
     }
 
@@ -71,7 +70,7 @@ impl OldDataDir {
         let locks = Some(database::lock(&files, Access::Read, timeout)?);
         let mut number = 1_u64;
         loop {
-            let dir = data_dir.join(format!("{PREFIX}{number}"));
+            let dir = data_dir.join(format!("{SET_ASIDE_PREFIX}{number}"));
             match fs::create_dir_with_mode(&dir, DIR_MODE) {
                 Ok(()) => {
                     let data_dir = data_dir.to_owned();

@@ -142,7 +142,10 @@ fn one_revision_is_undone_and_each_later_write_stays() {
         assert_eq!(live_keys(&setup, "").join(" "), expected);
     }
     setup.fails_with("restore-prefix app/ --undo 16", "the backup ends at revision 15");
-    setup.fails_with("restore-prefix app/ --undo 99999", "revision 99999 is not in the backup");
+    setup.fails_with(
+        "restore-prefix app/ --undo 99999",
+        "revision 99999 is not in the backup. A new write",
+    );
     setup.fails_with("restore-prefix other --undo 11", "has changed no key");
     setup.fails_with("restore-prefix typo --at 9 --apply", "has no key with this prefix");
     setup.fails_with("restore-prefix app/ --undo 10 --at 9", "either --at");
