@@ -46,7 +46,11 @@ pub(crate) struct Section<'a> {
 }
 
 impl Images {
-    pub(crate) fn load(mappings: Vec<CodeMapping>) -> Self {
+    /// The binary comes first, because pprof takes the first mapping for the program. A static
+    /// binary is mapped above the vDSO.
+    pub(crate) fn load(mut mappings: Vec<CodeMapping>) -> Self {
+        let own_code = (Self::load as *const ()).addr() as u64;
+        mappings.sort_by_key(|mapping| !mapping.addresses.contains(&own_code));
         Self(mappings.into_iter().map(Image::load).collect())
     }
 
@@ -108,5 +112,23 @@ impl Image {
             if is_inside { function.name().ok() } else { None }
         };
         addresses.iter().map(name).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_binary_is_the_first_image_wherever_it_is_mapped() {
+        let mapping = |name: &str, addresses| CodeMapping {
+            addresses,
+            offset: 0,
+            name: name.to_owned(),
+            file: None,
+        };
+        let images = Images::load(vec![mapping("[vdso]", 1..2), mapping("etcd", 2..u64::MAX)]);
+        let paths: Vec<_> = images.0.iter().map(|image| &image.path).collect();
+        assert_eq!(paths, ["etcd", "[vdso]"]);
     }
 }
