@@ -102,7 +102,7 @@ fn tie(cluster: &Cluster<'_>, evidence: Vec<String>, results: &mut CheckResults)
         ]);
     }
     steps.push(
-        "# If no voter can decide, save and compare the data, as docs/incidents/corruption.md#data-differs-between-members says:"
+        "# If no voter can decide, save and compare the data, as docs/incidents/corruption.md#decide-a-tie says:"
             .to_owned(),
     );
     let voters = || cluster.reachable.iter().filter(|node| !node.member.entry.is_learner);

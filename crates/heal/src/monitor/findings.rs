@@ -13,7 +13,7 @@ use crate::peer_report::{LocalState, Relation};
 use crate::{Blocker, HashCheck, HashCheckResult, LastHashCheck, LearnerLimit, Loss};
 
 const NO_MAJORITY_ALARM: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, run \
-                        `etcdctl doctor`, and follow docs/incidents/corruption.md#data-differs-between-members";
+                        `etcdctl doctor`, and follow docs/incidents/corruption.md#decide-a-tie";
 const DRY_RUN_ADVICE: &str =
     "with --self-heal and no dry run, this member would now be repaired or replaced";
 const JOURNAL_UNWRITABLE: &str = "this member cannot write its journal, so it cannot heal yet. Free some space on its disk, or repair the disk";
