@@ -151,8 +151,10 @@ impl World {
 
     /// The learner whose slot a replacement waits for, if a tie keeps it from being promoted.
     fn tied_learner_in_the_way(&self) -> Option<usize> {
-        let mut nodes = 0..self.nodes.len();
-        nodes.find(|node| self.is_tied_learner(*node) && self.has_member_without_room())
+        if !self.has_member_without_room() {
+            return None;
+        }
+        (0..self.nodes.len()).find(|node| self.is_tied_learner(*node))
     }
 
     /// Removes a learner, as the log of a member that waits for its slot advises. It starts again
