@@ -1,5 +1,5 @@
 //! `cargo xtask robustness`: runs etcd's robustness suite (`go.etcd.io/etcd/tests/v3/robustness`)
-//! unchanged against our server, built with the feature `failpoints`.
+//! against our server, built with the feature `failpoints`. [`suite`] has the only change to it.
 //!
 //! Each scenario starts a cluster and clients, and triggers a failpoint, which the suite draws from
 //! those that the server lists. Then it checks everything that the clients have seen against the
@@ -14,6 +14,7 @@
 
 mod points;
 mod report;
+mod suite;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -23,10 +24,11 @@ use std::time::{Duration, Instant};
 
 use harness::Outcome;
 use harness::process;
-use harness::tools::{self, Alone, Suite};
+use harness::tools::{self, Alone};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use report::Scenario;
+use suite::Suite;
 
 const USAGE: &str =
     "usage: cargo xtask robustness [--ours PATH] [--rounds N] [--scenario RE] [--last-release]";
@@ -69,7 +71,7 @@ fn main() -> ExitCode {
 fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
     let tools = tools::prepare(&mut outcome.skipped)?;
-    let suite = tools.suite("robustness")?;
+    let suite = suite::build(&tools)?;
     let quorate = match options.quorate {
         Some(quorate) => harness::our_binary(Some(quorate))?,
         None => harness::server_with("failpoints", &["--release"], "release")?,
@@ -142,7 +144,7 @@ impl Runner {
             symlink(&tool, self.bin().join(name)).map_err(error)?;
         }
         // The suite looks for certificates in `../fixtures`.
-        symlink(self.suite.module.join("fixtures"), self.work.join("fixtures")).map_err(error)
+        symlink(&self.suite.fixtures, self.work.join("fixtures")).map_err(error)
     }
 
     fn retry_if_inconclusive(&self, round: usize, scenario: &mut Scenario) -> Result<(), String> {
