@@ -176,6 +176,10 @@ impl ScenarioRun<'_> {
             {
                 self.world.record("promoted standby lost");
                 self.exclude_endpoints(|_, peer| peer == node);
+                if self.rng.chance(500_000) {
+                    // The operator takes it for a voter of the primary site, which needs no flag.
+                    self.flags.without.pop();
+                }
             }
         }
         self.lose_primary_site();
