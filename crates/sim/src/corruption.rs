@@ -65,6 +65,9 @@ impl World {
             if host.disk.flip(path, offset, 1 << bit) {
                 host.is_corrupted = true;
                 host.has_flipped_bit = true;
+                if path.extension().is_some_and(|extension| extension == "wal") {
+                    host.healing.flipped_segments.push(path.clone());
+                }
                 let path = path.display();
                 self.trace.log(self.now, || format!("bit {bit} at {offset} of {path} flips"));
                 return true;

@@ -11,6 +11,7 @@ mod plan;
 mod repair;
 
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use api::etcdserverpb::AlarmType;
@@ -78,6 +79,9 @@ pub struct HealingState {
     pub(crate) has_lost_data: bool,
     /// Whether that loss may have touched its WAL. Otherwise it must keep its ID.
     has_lost_wal: bool,
+    /// The segments of its present WAL in which a bit has flipped. A member starts without reading
+    /// an old one, which stays corrupted until it is purged.
+    pub(crate) flipped_segments: Vec<PathBuf>,
     /// The handshake that it last sent before a message.
     pub(crate) handshake: Bytes,
     /// Whether it has rejected a message since its monitor's last step.

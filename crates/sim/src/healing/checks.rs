@@ -1,5 +1,7 @@
 //! The additional invariants of a run with self-healing.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use heal::{Blocker, HashCheckResult, HealFiles, HealRejection, Loss};
 use raft::{ConfChangeType, Message, SnapshotStatus};
@@ -22,16 +24,20 @@ impl World {
     pub(super) fn mark_wal_lost(&mut self, node: usize) {
         self.observer.members_without_wal.insert(self.nodes[node].identity.metadata.node_id);
         self.nodes[node].healing.has_lost_wal = true;
+        self.nodes[node].healing.flipped_segments.clear();
     }
 
     /// Checks that a member that requests its own replacement could not have been repaired.
     pub(super) fn check_wal_is_lost(&mut self, node: usize) {
-        let Node { healing, standby, incarnation, .. } = &self.nodes[node];
+        let Node { healing, standby, incarnation, disk, .. } = &self.nodes[node];
+        let files = disk.files(Path::new("/data/member/wal"));
+        let has_flipped_segment =
+            files.iter().any(|(path, _)| healing.flipped_segments.contains(path));
         let is_intact = match self.has_scripted_data_loss() {
             true => *incarnation > 0 && standby.loss.is_none() && !self.joins(node),
             false => healing.is_persisted_by_peers && !healing.has_lost_wal,
         };
-        if is_intact {
+        if is_intact && !has_flipped_segment {
             self.observer.violation(format!("m{node} gives up its id, although its log is intact"));
         }
     }
