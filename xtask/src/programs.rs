@@ -42,21 +42,28 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
 /// Builds `cost` with the features of the suites' release build, whose compiled crates are then
 /// reused. `cargo run` cannot do that.
 fn cost(args: &[String]) -> Result<Command, String> {
-    // The counts depend on these settings, so the environment must not change them.
-    const PROFILE: [(&str, &str); 4] = [
-        ("CARGO_INCREMENTAL", "0"),
-        ("CARGO_PROFILE_RELEASE_DEBUG", "0"),
-        ("CARGO_PROFILE_RELEASE_LTO", "thin"),
-        ("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16"),
-    ];
-    let mut build = crate::cargo();
-    build.args(["build", "--release", "--workspace", "--bin", "cost"]).envs(PROFILE);
+    let mut build = with_manifest_profile(crate::cargo());
+    build.args(["build", "--release", "--workspace", "--bin", "cost"]);
     if !build.status().map_err(|err| format!("cargo: {err}"))?.success() {
         return Err("cost can't be built".to_owned());
     }
-    let mut cost = Command::new(crate::target_dir().join("release/cost"));
-    cost.args(args).envs(PROFILE);
+    let mut cost = with_manifest_profile(Command::new(crate::target_dir().join("release/cost")));
+    cost.args(args);
     Ok(cost)
+}
+
+/// Keeps the environment from changing the settings on which the counts depend. They are removed
+/// and not set, because cargo compiles everything again even if a setting only repeats its default.
+fn with_manifest_profile(mut command: Command) -> Command {
+    for setting in [
+        "INCREMENTAL",
+        "PROFILE_RELEASE_DEBUG",
+        "PROFILE_RELEASE_LTO",
+        "PROFILE_RELEASE_CODEGEN_UNITS",
+    ] {
+        command.env_remove(format!("CARGO_{setting}"));
+    }
+    command
 }
 
 /// Makes cargo build with a profile that Cargo.toml does not have.
@@ -76,7 +83,16 @@ pub(crate) fn replace_this_process(mut command: Command) -> Result<bool, String>
 
 #[cfg(test)]
 mod tests {
-    use super::command;
+    use std::process::Command;
+
+    use super::{command, with_manifest_profile};
+
+    #[test]
+    fn cost_overrides_no_setting_of_the_release_build() {
+        let mut cargo = Command::new("cargo");
+        cargo.env("CARGO_PROFILE_RELEASE_LTO", "fat");
+        assert!(with_manifest_profile(cargo).get_envs().all(|(_, value)| value.is_none()));
+    }
 
     #[test]
     fn arguments_are_passed_on() {
