@@ -35,9 +35,9 @@ impl World {
             files.iter().any(|(path, _)| healing.flipped_segments.contains(path));
         let is_intact = match self.has_scripted_data_loss() {
             true => *incarnation > 0 && standby.loss.is_none() && !self.joins(node),
-            false => healing.is_persisted_by_peers && !healing.has_lost_wal,
+            false => healing.is_persisted_by_peers && !healing.has_lost_wal && !has_flipped_segment,
         };
-        if is_intact && !has_flipped_segment {
+        if is_intact {
             self.observer.violation(format!("m{node} gives up its id, although its log is intact"));
         }
     }
