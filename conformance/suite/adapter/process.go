@@ -1,4 +1,4 @@
-// adapt.sh copies this folder into etcd's package tests/framework/integration. It makes each member a process of the binary
+// integration.sh copies this folder into etcd's package tests/framework/integration. It makes each member a process of the binary
 // that MEMBER_BINARY names. The framework keeps its listeners, and relay.go connects them to the process.
 
 package integration

@@ -134,19 +134,19 @@ impl Tools {
         Ok(Suite { tests, last_release, module })
     }
 
-    /// Copies etcd's integration tests into a new Go module, whose framework starts members as
-    /// processes. Returns its directory.
-    pub fn integration_module(&self) -> Result<PathBuf, String> {
-        let module = self.work.join("integration");
+    /// Copies a suite of etcd's tests into a new Go module, with the changes of the script of that
+    /// name in `conformance/suite`. Returns the module's directory.
+    pub fn adapted_module(&self, suite: &str) -> Result<PathBuf, String> {
+        let module = self.work.join(format!("{suite}-module"));
         let mut adapt = Command::new("bash");
-        adapt.arg(self.source.join("suite/adapt.sh")).arg(&module);
+        adapt.arg(self.source.join(format!("suite/{suite}.sh"))).arg(&module);
         process::succeed(&mut adapt, Duration::from_secs(600))?;
         Ok(module)
     }
 
-    /// Builds the tests of a package in an [`Tools::integration_module`], and returns the path of
+    /// Builds the tests of a package in an [`Tools::adapted_module`], and returns the path of
     /// their binary.
-    pub fn integration_tests(&self, module: &Path, package: &str) -> Result<PathBuf, String> {
+    pub fn adapted_tests(&self, module: &Path, package: &str) -> Result<PathBuf, String> {
         let tests = self.bin.join(format!("{}.test", package.replace('/', "-")));
         let args = ["test", "-c", "-vet=off", "-ldflags=-s"];
         go(module, &args, &tests, &format!("{TESTS}/{package}"))?;

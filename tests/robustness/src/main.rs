@@ -1,5 +1,6 @@
 //! `cargo xtask robustness`: runs etcd's robustness suite (`go.etcd.io/etcd/tests/v3/robustness`)
-//! against our server, built with the feature `failpoints`. [`suite`] has the only change to it.
+//! against our server, built with the feature `failpoints`.
+//! `conformance/suite/robustness.sh` makes the only change to it.
 //!
 //! Each scenario starts a cluster and clients, and triggers a failpoint, which the suite draws from
 //! those that the server lists. Then it checks everything that the clients have seen against the
@@ -14,7 +15,6 @@
 
 mod points;
 mod report;
-mod suite;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -28,7 +28,6 @@ use harness::tools::{self, Alone};
 use lexopt::prelude::{Long, ValueExt as _};
 
 use report::Scenario;
-use suite::Suite;
 
 const USAGE: &str =
     "usage: cargo xtask robustness [--ours PATH] [--rounds N] [--scenario RE] [--last-release]";
@@ -54,7 +53,10 @@ struct Options {
 
 /// What all rounds share.
 struct Runner {
-    suite: Suite,
+    /// The Go module with the copy of the suite.
+    module: PathBuf,
+    /// The compiled suite.
+    tests: PathBuf,
     work: PathBuf,
     /// The suite has its own network namespace if possible, because its ports are fixed.
     alone: Alone,
@@ -71,14 +73,15 @@ fn main() -> ExitCode {
 fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
     let tools = tools::prepare(&mut outcome.skipped)?;
-    let suite = suite::build(&tools)?;
+    let module = tools.adapted_module("robustness")?;
+    let tests = tools.adapted_tests(&module, "robustness")?;
     let quorate = match options.quorate {
         Some(quorate) => harness::our_binary(Some(quorate))?,
         None => harness::server_with("failpoints", &["--release"], "release")?,
     };
     let work = tools.work.join("robustness");
     let _ = fs::remove_dir_all(&work);
-    let runner = Runner { alone: tools.alone()?, suite, work };
+    let runner = Runner { alone: tools.alone()?, module, tests, work };
     runner.create_bin_dir(&quorate, [tools.bin("etcdctl"), tools.bin("etcdutl")])?;
     if options.last_release {
         let link = runner.bin().join("etcd-last-release");
@@ -144,7 +147,7 @@ impl Runner {
             symlink(&tool, self.bin().join(name)).map_err(error)?;
         }
         // The suite looks for certificates in `../fixtures`.
-        symlink(&self.suite.fixtures, self.work.join("fixtures")).map_err(error)
+        symlink(self.module.join("etcd-tests/fixtures"), self.work.join("fixtures")).map_err(error)
     }
 
     fn retry_if_inconclusive(&self, round: usize, scenario: &mut Scenario) -> Result<(), String> {
@@ -179,7 +182,7 @@ impl Runner {
             None => "^TestRobustness".to_owned(),
         };
         let mut command = self.alone.command();
-        command.arg(&self.suite.tests).arg("-bin-dir").arg(self.bin());
+        command.arg(&self.tests).arg("-bin-dir").arg(self.bin());
         command.args(["-test.v", "-test.run", &pattern]);
         command.arg(format!("-test.timeout={}s", ROUND_TIMEOUT.as_secs()));
         command.current_dir(&dir).env("TMPDIR", &temporary).env("RESULTS_DIR", &results);

@@ -309,9 +309,9 @@ pub(super) fn is_test(name: &str) -> bool {
 }
 
 fn build_integration(tools: &Tools, server: &Path) -> Result<Vec<Binary>, String> {
-    let module = tools.integration_module()?;
+    let module = tools.adapted_module("integration")?;
     let build = |package| {
-        let path = tools.integration_tests(&module, package)?;
+        let path = tools.adapted_tests(&module, package)?;
         let sources = module.join("etcd-tests").join(package);
         let setup = Setup::Integration { package, sources, server: server.to_owned() };
         Ok(Binary { path, setups: vec![setup] })

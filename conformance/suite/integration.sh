@@ -1,20 +1,11 @@
 #!/usr/bin/env bash
-# adapt.sh FOLDER: makes a Go module with a copy of etcd's integration tests, whose framework starts members as processes.
+# integration.sh FOLDER: makes a Go module with a copy of etcd's integration tests, whose framework starts members as processes.
 # The tests stay as they are.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-mkdir -p "$1"
+bash "$here/copy.sh" "$1" integration
 cd "$1"
-module=go.etcd.io/etcd/tests/v3
-cp "$here"/go.{mod,sum} .
-go mod download "$module"
-source=$(go list -m -f '{{.Dir}}' "$module")
 
-# Go applies no overlay inside its module cache, so a copy replaces the module.
-rm -rf etcd-tests
-mkdir etcd-tests
-cp -r --no-preserve=mode "$source"/{go.mod,fixtures,framework,integration} etcd-tests/
-go mod edit -replace "$module=./etcd-tests"
 # These tests need the module go.etcd.io/etcd/cache/v3.
 rm etcd-tests/integration/cache_test.go
 
