@@ -53,6 +53,9 @@ pub(super) fn run(ns: &Namespace, page: &mut Page, options: &Options) -> Result 
         concat!(env!("CARGO_MANIFEST_DIR"), "/values/takeover.yaml"),
         ns.dir.join("yours.yaml"),
     )?;
+    // The old release requests no CPU, so beside the pods of other stories etcd would get none.
+    let limits = json!([{"type": "Container", "defaultRequest": {"cpu": "100m"}}]);
+    ns.create(&json!({"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "cpu"}, "spec": {"limits": limits}}))?;
     for release in [BITNAMI_RELEASE, LAST_RELEASE] {
         let image = format!("{IMAGES}:{}", tag(release));
         ns.shell(&format!("ctr images tag registry.example.com/etcd:{release}-0 {image}"))?;
