@@ -83,13 +83,13 @@ fn profiles_need_the_flag() {
 }
 
 /// Writes a bundle, and returns the command's output and the files by their paths.
-fn bundle(cluster: &Cluster, dir: &Path, timeout: &str) -> (String, BTreeMap<String, Vec<u8>>) {
+fn bundle(cluster: &Cluster, dir: &Path, flags: [&str; 2]) -> (String, BTreeMap<String, Vec<u8>>) {
     fs::create_dir_all(dir).expect("a directory");
     let mut etcdctl = Command::new(testkit::program("etcdctl"));
     etcdctl.env_clear().stdin(Stdio::null()).current_dir(dir);
-    etcdctl.args(["doctor", "bundle", "bundle.tar.gz", "--profile-seconds=1"]);
+    etcdctl.args(["doctor", "bundle", "bundle.tar.gz"]).args(flags);
     etcdctl.args(["--endpoints", &cluster.endpoints().join(",")]);
-    etcdctl.args(["--user", &format!("root:{PASSWORD}"), "--command-timeout", timeout]);
+    etcdctl.args(["--user", &format!("root:{PASSWORD}")]);
     let output = succeed(&mut etcdctl, Duration::from_secs(60)).expect("a bundle within a minute");
     let mut tar = Command::new("tar");
     let paths = succeed(tar.current_dir(dir).args(["-xzvf", "bundle.tar.gz"]), PATIENCE);
@@ -119,12 +119,17 @@ fn a_bundle_has_no_secret_and_says_what_it_lacks_without_a_quorum() {
     enable(&client);
     let scratch = Scratch::new("bundles");
 
-    let (_, whole) = bundle(&cluster, &scratch.join("whole"), "30s");
+    let with_profiles = ["--profile-seconds=1", "--command-timeout=30s"];
+    let (_, whole) = bundle(&cluster, &scratch.join("whole"), with_profiles);
     cluster.take(1).kill();
     cluster.server(2).send(Signal::STOP);
-    let (output, partial) = bundle(&cluster, &scratch.join("partial"), "5s");
+    // A frozen member uses up each timeout, and a short one would not suffice for a profile.
+    let without_profiles = ["--profile-seconds=0", "--command-timeout=5s"];
+    let frozen = bundle(&cluster, &scratch.join("frozen"), without_profiles);
+    cluster.take(2).kill();
+    let dead = bundle(&cluster, &scratch.join("dead"), with_profiles);
 
-    for (path, contents) in whole.iter().chain(&partial) {
+    for (path, contents) in whole.iter().chain(&frozen.1).chain(&dead.1) {
         let text = match Profile::from_gzip(contents) {
             Ok(profile) => profile.string_table.concat(),
             Err(_) => String::from_utf8(contents.clone()).expect("a text"),
@@ -136,11 +141,14 @@ fn a_bundle_has_no_secret_and_says_what_it_lacks_without_a_quorum() {
     };
     assert_eq!(whole["quorate-bundle/missing.txt"], b"");
     assert_eq!(["status.json", "shared-settings.json"].map(|name| count(&whole, name)), [3, 3]);
-    let missing = String::from_utf8_lossy(&partial["quorate-bundle/missing.txt"]);
-    assert!(output.contains(missing.trim_end()) && !output.contains(marker), "{output}");
-    for name in ["metrics.txt", "command-line.json", "cpu.pb.gz"] {
-        assert_eq!([count(&whole, name), count(&partial, name)], [3, 1], "{name}: {missing}");
-        assert_eq!(missing.matches(&format!("/{name}: ")).count(), 2, "{missing}");
+    let names = ["metrics.txt", "command-line.json", "cpu.pb.gz"];
+    for ((output, partial), names) in [(frozen, &names[..2]), (dead, &names[..])] {
+        let missing = String::from_utf8_lossy(&partial["quorate-bundle/missing.txt"]);
+        assert!(output.contains(missing.trim_end()) && !output.contains(marker), "{output}");
+        for name in names {
+            assert_eq!([count(&whole, name), count(&partial, name)], [3, 1], "{name}: {missing}");
+            assert_eq!(missing.matches(&format!("/{name}: ")).count(), 2, "{missing}");
+        }
+        assert_eq!(count(&partial, "doctor.json"), 1);
     }
-    assert_eq!(count(&partial, "doctor.json"), 1);
 }
