@@ -5,10 +5,6 @@ use bytes::Bytes;
 
 use crate::wire::{Encode, Sink, Writer};
 
-/// The shortest segment that is spliced. Shorter ones are copied, which costs less than writing
-/// them separately.
-pub const SPLICE_MIN: usize = 4096;
-
 /// A segment and its position.
 #[derive(Clone, Debug)]
 struct Splice {
@@ -124,7 +120,7 @@ impl Sink for Splicer<'_> {
     }
 
     fn stored(&mut self, number: u32, stored: &Bytes) {
-        if stored.len() < SPLICE_MIN {
+        if stored.len() < knobs::SPLICE_BYTES_MIN.get() {
             return self.present_bytes(number, stored);
         }
         self.varint(u64::from(number) << 3 | 2);

@@ -9,9 +9,6 @@ use bytes::Bytes;
 
 use crate::shared_map::{SharedMap, Value};
 
-/// For a user with up to this many roles, a check looks at each role.
-const LINEAR_SEARCH_ROLES_MAX: usize = 4;
-
 /// The keys from `start` up to `end`, which is excluded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Interval {
@@ -127,7 +124,7 @@ impl Intervals {
     ///
     /// The search looks at the given roles or at the roles that have the key, whichever are fewer.
     pub(crate) fn end(&self, roles: &[Bytes], key: &[u8]) -> Option<&End> {
-        if roles.len() > LINEAR_SEARCH_ROLES_MAX {
+        if roles.len() > knobs::LINEAR_SEARCH_ROLES_MAX.get() {
             let mut containing =
                 self.by_key.select(|(start, _)| start.as_ref() <= key, |end| end.is_after(key));
             for _ in roles {
@@ -209,7 +206,7 @@ mod tests {
                 check(&all, 0, 2, true),
                 check(&all, 1, 2, false),
                 check(&all, shared, 0, true),
-                check(&all[size - 2 * LINEAR_SEARCH_ROLES_MAX..], shared, 0, true),
+                check(&all[size - 2 * knobs::LINEAR_SEARCH_ROLES_MAX.get()..], shared, 0, true),
                 check(&[key(large)], 0, 2, true),
                 steps(|| grant(&mut intervals, large, [size + 1, size + 2])),
             ]

@@ -5,10 +5,6 @@
 
 use std::sync::Arc;
 
-/// The maximum number of entries in a node. Nodes are split, and dropped when they are empty, but
-/// never merged.
-const ENTRIES_MAX: usize = 16;
-
 /// A value of a [`SharedMap`].
 pub(crate) trait Value: Clone {
     /// The order by which [`SharedMap::select`] skips nodes. By default, all values have the same
@@ -107,7 +103,7 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
 
     fn set(&mut self, key: K, value: Option<V>) {
         self.set_in_subtree(key, value);
-        if self.entries.len() > ENTRIES_MAX {
+        if self.entries.len() > knobs::AUTH_NODE_ENTRIES_MAX.get() {
             self.entries = Arc::new(std::mem::take(self).into_entries().collect());
         } else if let [Entry { node: Some(only), .. }] = &self.entries[..] {
             *self = only.clone();
@@ -134,9 +130,9 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
 
     /// The entries for this node in its parent: none if it is empty, and two if it is too full.
     fn into_entries(mut self) -> impl Iterator<Item = Entry<K, V>> {
-        let upper = (self.entries.len() > ENTRIES_MAX).then(|| {
+        let upper = (self.entries.len() > knobs::AUTH_NODE_ENTRIES_MAX.get()).then(|| {
             let lower = Arc::make_mut(&mut self.entries);
-            let upper = lower.split_off(ENTRIES_MAX / 2);
+            let upper = lower.split_off(knobs::AUTH_NODE_ENTRIES_MAX.get() / 2);
             lower.shrink_to_fit();
             Self { entries: Arc::new(upper) }
         });

@@ -11,14 +11,6 @@ use platform::{Disk, Open};
 use crate::reader::Layers;
 use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 
-/// A commit rewrites every page from which it deletes a record. A compaction therefore ends its
-/// batch when the surviving neighbours of the deleted records reach this many bytes.
-pub const REWRITTEN_BYTES_MAX: usize = 4 << 20;
-
-/// A batch is full when its values reach this many bytes, regardless of the number of records.
-/// DIFF(etcd): etcd only counts the records.
-pub const BATCH_BYTES_MAX: usize = 4 << 20;
-
 /// The options of a backend. [`Options::default`] has etcd's values.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -270,7 +262,7 @@ impl Backend {
     pub fn is_behind_compaction(&self) -> bool {
         self.has_queued_removals()
             && (self.pending >= self.options.batch_limit
-                || self.rewritten_bytes >= REWRITTEN_BYTES_MAX)
+                || self.rewritten_bytes >= knobs::REWRITTEN_BYTES_MAX.get())
     }
 
     /// Whether the open batch removes revisions, and waits for the commit of the frozen one.
@@ -286,7 +278,7 @@ impl Backend {
     }
 
     /// Counts the surviving neighbours of deleted records. They fill the open batch, see
-    /// [`REWRITTEN_BYTES_MAX`].
+    /// [`knobs::REWRITTEN_BYTES_MAX`].
     pub fn count_rewritten(&mut self, bytes: usize) {
         self.rewritten_bytes += bytes;
     }
@@ -306,7 +298,8 @@ impl Backend {
         self.removes_revisions
             || self.removes_member
             || self.pending >= self.options.batch_limit
-            || self.pending_bytes >= BATCH_BYTES_MAX
+            // DIFF(etcd): etcd only counts the records.
+            || self.pending_bytes >= knobs::BACKEND_BATCH_BYTES_MAX.get()
             || now.saturating_sub(since) >= self.options.batch_interval
     }
 

@@ -9,9 +9,6 @@ use crate::defrag::Defrag;
 use crate::overlay::Overlay;
 use crate::{Backend, Bucket, Error, LastRequest, Options};
 
-/// The step size of a defragmentation that is not interleaved with commits.
-const DEFRAG_STEP_BYTES: usize = 4 << 20;
-
 /// Branch pages are about 1 % of a file. Adding checksums needs the file size divided by this as
 /// free space, and a little more for the first commits.
 const CHECKSUM_SPACE_DIVISOR: u64 = 64;
@@ -205,7 +202,9 @@ impl<D: Disk> Committer<D> {
     /// old one stays in use. If it fails later, every following [`Committer::commit`] fails, too.
     pub fn defrag(&mut self) -> Result<Committed, Error> {
         loop {
-            if let DefragProgress::Finished(committed) = self.defrag_step(DEFRAG_STEP_BYTES)? {
+            if let DefragProgress::Finished(committed) =
+                self.defrag_step(knobs::DEFRAG_STEP_BYTES_MAX.get())?
+            {
                 return Ok(committed);
             }
         }

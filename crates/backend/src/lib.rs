@@ -31,8 +31,8 @@ mod repair;
 mod scrubber;
 
 pub use backend::{
-    AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
-    ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
+    AUTH_ENABLED_KEY, AUTH_REVISION_KEY, Backend, CONSISTENT_INDEX_KEY, ConsistentIndex, Options,
+    TERM_KEY, Writer,
 };
 pub use bolt::{CorruptedPage, Leaves};
 pub use bucket::Bucket;

@@ -10,9 +10,6 @@ use bytes::Bytes;
 
 use crate::Bucket;
 
-/// The number of deletions that take about 50 µs.
-const DELETES_PER_STEP: usize = 64;
-
 /// The records of one batch, by bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
@@ -80,7 +77,7 @@ impl Overlay {
 
     /// Sets and removes the records of a bucket in a file, in ascending order while `should_write`
     /// holds for their keys. Creates the bucket if it is missing. Calls `on_deletes` after every
-    /// [`DELETES_PER_STEP`] removals.
+    /// [`knobs::COMMIT_DELETES_PER_STEP`] removals.
     pub(crate) fn write<D: platform::Disk>(
         &self,
         bucket: Bucket,
@@ -100,7 +97,7 @@ impl Overlay {
                 Some(value) => file_bucket.put_shared(key.as_slice(), value)?,
                 None => deletes.push(key.as_slice()),
             }
-            if deletes.len() == DELETES_PER_STEP {
+            if deletes.len() == knobs::COMMIT_DELETES_PER_STEP.get() {
                 file_bucket.delete_many(&deletes)?;
                 deletes.clear();
                 on_deletes();

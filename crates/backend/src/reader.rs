@@ -10,9 +10,6 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use crate::overlay::{Overlay, is_below};
 use crate::{Bucket, Error};
 
-/// The minimum number of keys for a batched lookup, which costs a few allocations.
-const BATCHED_LOOKUP_KEYS_MIN: usize = 8;
-
 /// The layers that a read combines, newest first.
 #[derive(Debug)]
 pub(crate) struct Layers {
@@ -287,7 +284,7 @@ impl ImmutableLayers {
         &self,
         keys: &[(Bucket, K)],
     ) -> Result<Vec<Option<&[u8]>>, Error> {
-        if keys.len() >= BATCHED_LOOKUP_KEYS_MIN
+        if keys.len() >= knobs::BATCHED_LOOKUP_KEYS_MIN.get()
             && keys.iter().all(|(bucket, _)| *bucket == keys[0].0)
             && let Some(bucket) = self.file.bucket(keys[0].0.name())?
         {

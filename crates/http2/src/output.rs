@@ -2,9 +2,6 @@ use std::{collections::VecDeque, io::IoSlice};
 
 use bytes::{Buf, Bytes};
 
-/// Body chunks of at least this many bytes are written without a copy; shorter ones are copied into
-/// the small buffer.
-pub(crate) const CHUNK_MIN: usize = 4096;
 /// Bytes of buffer memory that an empty output keeps for the next event loop iteration.
 const RETAINED_CAPACITY_MAX: usize = 64 << 10;
 
@@ -37,7 +34,7 @@ impl Output {
 
     /// Appends a chunk of a body.
     pub(crate) fn push(&mut self, chunk: Bytes) {
-        if chunk.len() < CHUNK_MIN {
+        if chunk.len() < knobs::HTTP2_SHARED_CHUNK_BYTES_MIN.get() {
             self.buffer.extend_from_slice(&chunk);
         } else {
             self.chunk_bytes += chunk.len();

@@ -184,7 +184,7 @@ impl SendQueue {
                 if let Some(chunk) = self.chunks.pop_front() {
                     output.push(chunk);
                 }
-            } else if remaining < crate::output::CHUNK_MIN {
+            } else if remaining < knobs::HTTP2_SHARED_CHUNK_BYTES_MIN.get() {
                 output.buffer().extend_from_slice(front.get(..remaining).unwrap_or_default());
                 front.advance(remaining);
                 remaining = 0;

@@ -15,13 +15,8 @@ const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
 /// The grace period between finding an expired lease and returning it for revocation. If the
 /// process was suspended, the keep-alives that have waited in its sockets arrive meanwhile.
 const EXPIRY_GRACE_PERIOD: Duration = Duration::from_millis(100);
-/// The maximum number of leases plus their keys in one revocation batch: a few milliseconds of
-/// work, for which other writes wait.
-const REVOKE_BATCH_MAX: usize = 1000;
 /// The time after which the revocation of a lease is retried.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// The maximum number of checkpoints in one proposal.
-const CHECKPOINT_BATCH_MAX: usize = 1000;
 
 /// When a lease is due in a queue. Deadlines are ordered by time first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -261,7 +256,7 @@ impl Primary {
             return expired;
         }
         let mut batch_cost = 0;
-        while batch_cost < REVOKE_BATCH_MAX {
+        while batch_cost < knobs::REVOKE_BATCH_MAX.get() {
             let Some(id) = take_due(&mut self.expiry_queue, expiry_detected_at) else {
                 self.expiry_detected_at = None;
                 break;
@@ -270,7 +265,7 @@ impl Primary {
             batch_cost += 1;
             if timer.expiry <= expiry_detected_at {
                 timer.wake_at = now + REVOKE_RETRY_INTERVAL;
-                batch_cost += table.keys(id).take(REVOKE_BATCH_MAX).count();
+                batch_cost += table.keys(id).take(knobs::REVOKE_BATCH_MAX.get()).count();
                 expired.push(id);
             } else {
                 timer.wake_at = timer.expiry;
@@ -289,7 +284,7 @@ impl Primary {
     ) -> Vec<(i64, i64)> {
         let mut checkpoints = Vec::new();
         let led_for = now - self.elected_at;
-        while checkpoints.len() < CHECKPOINT_BATCH_MAX
+        while checkpoints.len() < knobs::CHECKPOINT_BATCH_MAX.get()
             && let Some(id) = take_due(&mut self.checkpoint_queue, now)
         {
             let Timer { lease, start, expiry, .. } = self.timers[&id];

@@ -7,13 +7,13 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
-use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
+use backend::{Backend, Bucket};
 use bytes::Bytes;
 
 use crate::digests::{Digests, Entry};
 use crate::hash::{HASHES_MAX, Hasher};
 use crate::index::Cursor;
-use crate::shared::{GracePeriod, KEYS_PER_LOCK};
+use crate::shared::GracePeriod;
 use crate::{Error, KvHash, Reader, Rev};
 
 /// Key in bucket `meta`: the revision of the last compaction that was requested.
@@ -21,24 +21,11 @@ pub const SCHEDULED_COMPACT_KEY: &[u8] = b"scheduledCompactRev";
 /// Key in bucket `meta`: the revision of the last compaction that was completed.
 pub const FINISHED_COMPACT_KEY: &[u8] = b"finishedCompactRev";
 
-/// How many chunks of [`KEYS_PER_LOCK`] keys one step prunes in the index: a fraction of a
-/// millisecond, in which no entry is applied.
-const CHUNKS_PER_STEP: usize = 4;
-
-/// The most records that one step adds to a batch. A larger batch takes several steps, and its
-/// records are removed by the last one.
-const STEP_RECORDS_MAX: usize = 250;
-
 /// The usual size of the backend's pages.
 const PAGE_BYTES: usize = 4096;
 
-/// How many chunks of digests one step visits, if it needs only their totals.
-const STEP_CHUNKS_MAX: usize = 2048;
 /// A chunk whose entries are visited counts as this many.
 const UNPACKED_CHUNK_WEIGHT: usize = 128;
-
-/// The number of revisions that are sorted at once.
-const REVS_PER_RUN: usize = 4 * 1024;
 
 /// The outcome of a call of [`crate::Store::compaction_step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -301,12 +288,14 @@ fn prune(
     cursor: &mut Cursor,
     removed_revs: &mut RemovedRevisions,
 ) {
-    for _ in 0..CHUNKS_PER_STEP {
+    for _ in 0..knobs::COMPACTION_INDEX_CHUNKS_PER_STEP.get() {
         if cursor.is_done() {
             return;
         }
         let mut index = reader.shared.index.write();
-        index.compact(cursor, job.revision, KEYS_PER_LOCK, |rev| removed_revs.push(rev));
+        index.compact(cursor, job.revision, knobs::KEYS_PER_LOCK.get(), |rev| {
+            removed_revs.push(rev)
+        });
         drop(index);
         removed_revs.sort_full_runs();
     }
@@ -324,7 +313,8 @@ impl Removal {
         self.walk.find(reader);
         let mut weight = self.weight;
         let mut keys = Vec::new();
-        for (entry, added) in self.walk.found.iter().take(STEP_RECORDS_MAX) {
+        for (entry, added) in self.walk.found.iter().take(knobs::COMPACTION_STEP_RECORDS_MAX.get())
+        {
             keys.push(entry.key());
             weight.records += added.records;
             weight.rewritten_bytes += added.rewritten_bytes;
@@ -352,7 +342,7 @@ impl Removal {
 
 impl Weight {
     fn is_full(self, batch_limit: usize) -> bool {
-        self.records >= batch_limit || self.rewritten_bytes >= REWRITTEN_BYTES_MAX
+        self.records >= batch_limit || self.rewritten_bytes >= knobs::REWRITTEN_BYTES_MAX.get()
     }
 }
 
@@ -361,8 +351,8 @@ impl DigestWalk {
     fn find(&mut self, reader: &Reader) {
         let mut chunks = 0;
         while let Some(from) = self.next_rev
-            && self.found.len() <= STEP_RECORDS_MAX
-            && chunks < STEP_CHUNKS_MAX
+            && self.found.len() <= knobs::COMPACTION_STEP_RECORDS_MAX.get()
+            && chunks < knobs::COMPACTION_STEP_DIGEST_CHUNKS_MAX.get()
         {
             let is_unpacked = self.visit_chunk(&mut reader.shared.digests.lock(), from);
             chunks += if is_unpacked { UNPACKED_CHUNK_WEIGHT } else { 1 };
@@ -435,7 +425,7 @@ impl RemovedRevisions {
         match self.sorted_runs.last_mut() {
             Some(run) if run.len() < run.capacity() => run.push(rev),
             _ => {
-                let mut run = Vec::with_capacity(REVS_PER_RUN);
+                let mut run = Vec::with_capacity(knobs::COMPACTION_REVS_PER_RUN.get());
                 run.push(rev);
                 self.sorted_runs.push(run);
             }

@@ -15,7 +15,7 @@ use backend::{Backend, Bucket};
 
 use crate::index::{Cursor, Keys, PendingDeletion, Span};
 use crate::rev::LATEST_REVISION;
-use crate::shared::{KEYS_PER_LOCK, Shared};
+use crate::shared::Shared;
 use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
 
 /// A deletion in progress. A store has at most one.
@@ -158,7 +158,7 @@ impl Deletion {
         let mut result = Ok(());
         let mut tombstones = Vec::new();
         while keys_max > 0 && !self.is_done && result.is_ok() {
-            let chunk_len = keys_max.min(KEYS_PER_LOCK);
+            let chunk_len = keys_max.min(knobs::KEYS_PER_LOCK.get());
             keys_max -= chunk_len;
             result = txn.delete_chunk(
                 &mut tombstones,

@@ -16,8 +16,6 @@ use crate::Rev;
 use crate::digest::Digest;
 use crate::index::{Change, ChangeKind, varint};
 
-/// The capacity of a chunk, which is full once an entry may not fit.
-const CHUNK_BYTES: usize = 2048;
 const ENTRY_BYTES_MAX: usize = 24;
 
 /// The digests of all records in bucket `key`, except those that a compaction is removing.
@@ -65,8 +63,10 @@ impl Digests {
                 self.add_chunk(old.entries().skip_while(is_earlier).collect());
             }
             _ => {
-                let mut chunk =
-                    Chunk { packed: Vec::with_capacity(CHUNK_BYTES), ..Chunk::default() };
+                let mut chunk = Chunk {
+                    packed: Vec::with_capacity(knobs::DIGEST_CHUNK_BYTES.get()),
+                    ..Chunk::default()
+                };
                 chunk.push(entry);
                 self.add_chunk(chunk);
             }
@@ -194,7 +194,7 @@ impl Chunk {
     }
 
     fn is_full(&self) -> bool {
-        self.packed.len() + ENTRY_BYTES_MAX > CHUNK_BYTES
+        self.packed.len() + ENTRY_BYTES_MAX > knobs::DIGEST_CHUNK_BYTES.get()
     }
 
     fn accepts(&self, entry: Entry) -> bool {

@@ -9,7 +9,6 @@ use backend::Bucket;
 use crate::digest::Digest;
 use crate::digests::Entry;
 use crate::index::{Cursor, Span};
-use crate::shared::KEYS_PER_LOCK;
 use crate::view::View;
 use crate::{Error, Rev};
 
@@ -166,7 +165,7 @@ fn add_tombstones(view: &View<'_>, revision: i64, hasher: &mut Hasher) -> Result
     let mut records = Vec::new();
     while !cursor.is_done() {
         let index = view.shared.index.read();
-        index.walk(&span, &mut cursor, revision - 1, KEYS_PER_LOCK, |key, _| {
+        index.walk(&span, &mut cursor, revision - 1, knobs::KEYS_PER_LOCK.get(), |key, _| {
             if index.get(key, revision).is_none() {
                 records.push(KeyValueRef::tombstone(key).encode_to_vec());
             }
@@ -194,7 +193,7 @@ fn live_revisions(view: &View<'_>, revision: i64, compact_rev: i64) -> LiveRevis
     let mut retained_revisions = Vec::new();
     while !cursor.is_done() {
         let index = view.shared.index.read();
-        index.walk(&span, &mut cursor, revision, KEYS_PER_LOCK, |_, state| {
+        index.walk(&span, &mut cursor, revision, knobs::KEYS_PER_LOCK.get(), |_, state| {
             any_key_exists = true;
             if state.modified.main <= compact_rev {
                 retained_revisions.push(state.modified);

@@ -29,9 +29,6 @@ use tree::{LiveCount, Part, ScanRange, Tree, in_direction};
 use crate::Rev;
 use crate::rev::LATEST_REVISION;
 
-/// The bytes of keys after which a chunk of a walk ends, since callers copy them under the lock.
-const WALK_BYTES_MAX: usize = 1 << 20;
-
 /// All keys with at least one revision that is not compacted.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
@@ -281,7 +278,7 @@ impl Index {
 
     /// Calls `visit` for the keys of `span` that exist at revision `at_rev`, starting at `cursor`
     /// and in its direction. Looks at no more than `keys_max` keys, and not into nodes whose keys
-    /// were all deleted up to `at_rev`. It begins no leaf after [`WALK_BYTES_MAX`] of keys.
+    /// were all deleted up to `at_rev`. It begins no leaf after [`knobs::WALK_BYTES_MAX`] of keys.
     pub(crate) fn walk(
         &self,
         span: &Span<'_>,
@@ -315,7 +312,11 @@ impl Index {
                     }
                 }
             }
-            if bytes < WALK_BYTES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if bytes < knobs::WALK_BYTES_MAX.get() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         });
     }
 

@@ -8,11 +8,7 @@ use bytes::Bytes;
 use crate::index::{Cursor, Span};
 use crate::record::decode;
 use crate::rev::LATEST_REVISION;
-use crate::shared::KEYS_PER_LOCK;
 use crate::{Error, Reader, Rev};
-
-/// A step ends when it has read this many bytes.
-const STEP_BYTES: usize = 1 << 20;
 
 /// A pass over keys in ascending order. Each step sees the newest revision, so the pass does not
 /// block compaction.
@@ -46,7 +42,7 @@ impl LiveKeys {
             &span,
             &mut next_cursor,
             LATEST_REVISION,
-            KEYS_PER_LOCK,
+            knobs::KEYS_PER_LOCK.get(),
             |key, state| {
                 keys.push((key.to_vec(), state.modified));
             },
@@ -55,7 +51,7 @@ impl LiveKeys {
         let mut bytes = 0;
         for (key, rev) in keys {
             self.from = key;
-            if bytes >= STEP_BYTES {
+            if bytes >= knobs::LIVE_KEYS_STEP_BYTES.get() {
                 return Ok(());
             }
             let record = reader.backend.get(Bucket::Key, &rev.to_key())?;

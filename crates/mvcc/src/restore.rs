@@ -22,8 +22,6 @@ use crate::index::{Builder, Change, ChangeKind, Index, Origin};
 use crate::record::decode;
 use crate::{Error, Rev};
 
-/// The size of a batch: small enough for the CPU's cache.
-const BATCH_BYTES: usize = 1 << 20;
 /// A start ignores the records before this one, as etcd does.
 const FIRST_REV: Rev = Rev::first_of(1);
 const OUT_OF_ORDER: Error = Error::Corrupted { bucket: "key", what: "the revisions do not ascend" };
@@ -72,7 +70,7 @@ fn restore_index(
         on_record(record);
         revision = entry.change.rev().main;
         batch.push(key, entry);
-        if batch.bytes() >= BATCH_BYTES {
+        if batch.bytes() >= knobs::RESTORE_BATCH_BYTES.get() {
             runs.push(batch.take_sorted());
         }
     })?;

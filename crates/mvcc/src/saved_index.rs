@@ -24,9 +24,6 @@ use crate::restore::{Restored, restore};
 use crate::store::REVISION_MAX;
 use crate::{Error, Reader};
 
-/// A block ends with the entry that makes it this long.
-const BLOCK_BYTES: usize = 1 << 20;
-
 /// An index and its lease attachments, for [`Store::restore_with`](crate::Store::restore_with).
 pub struct SavedIndex(pub(crate) Restored);
 
@@ -177,7 +174,7 @@ impl<W: FnMut(&[u8]) -> io::Result<()>> ListWriter<W> {
 
     /// Returns the buffer for the next entry.
     fn begin_entry(&mut self) -> io::Result<&mut Vec<u8>> {
-        if self.block.len() >= BLOCK_BYTES {
+        if self.block.len() >= knobs::SAVED_INDEX_BLOCK_BYTES.get() {
             (self.write)(&self.block)?;
             self.block.clear();
         }

@@ -10,15 +10,12 @@ use crate::digests::Digests;
 use crate::index::Index;
 use crate::quota::SharedAccounting;
 
-/// The number of keys visited before the index lock is released: about 100 us.
-pub(crate) const KEYS_PER_LOCK: usize = 256;
-
 /// The state that readers on any thread see.
 ///
 /// The index is behind a lock, as an exception to the rule "no locks below `server`": it is too big
 /// to copy, and apply and all readers need it for every request. Apply holds the lock for one key,
-/// or for [`KEYS_PER_LOCK`] keys of a bulk operation. Readers hold it to collect revisions, and
-/// release it before they read records.
+/// or for [`knobs::KEYS_PER_LOCK`] keys of a bulk operation. Readers hold it to collect revisions,
+/// and release it before they read records.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) index: RwLock<Index>,

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use crate::digests::Entry;
 use crate::index::{Cursor, Index, KeyState, Span};
 use crate::rev::LATEST_REVISION;
-use crate::shared::KEYS_PER_LOCK;
 use crate::view::View;
 use crate::{Error, Event, EventBatch, EventKind, RangeArgs, RangeResult, Reader, Rev};
 
@@ -176,7 +175,7 @@ impl<'a> WriteTxn<'a> {
             let is_first = deleted.count == 0;
             self.delete_chunk(&mut tombstones, prev_kv, &mut deleted, |index, rev, on_deleted| {
                 assert!(!index.overlaps_pending_deletion(&span), "the keys are not doomed");
-                index.delete(&span, &mut cursor, rev, KEYS_PER_LOCK, on_deleted);
+                index.delete(&span, &mut cursor, rev, knobs::KEYS_PER_LOCK.get(), on_deleted);
             })?;
             if is_first && !cursor.is_done() {
                 self.reserve(&span, cursor.clone());

@@ -12,14 +12,9 @@ use crate::index::{Cursor, KeyState, Span};
 use crate::range::{RangeArgs, RangeChunk, RangeResult, SortTarget};
 use crate::record::{decode, encode_index_kv, index_kv, missing_record, rev_of};
 use crate::rev::REV_KEY_BYTES;
-use crate::shared::{KEYS_PER_LOCK, Shared};
+use crate::shared::Shared;
 use crate::sort::Sorter;
 use crate::{Error, Rev};
-
-/// The most keys that a short range visits in the index.
-const SHORT_KEYS_MAX: usize = 1024;
-/// The most records that a short range reads from the backend.
-const SHORT_RECORDS_MAX: usize = 128;
 
 /// What a read sees: the shared index and the backend, at one revision.
 #[derive(Clone, Copy)]
@@ -51,10 +46,13 @@ impl View<'_> {
         }
         let mut cursor = Cursor::default();
         let mut key_count = 0;
-        self.shared
-            .index
-            .read()
-            .walk(&span, &mut cursor, at_rev, SHORT_KEYS_MAX, |_, _| key_count += 1);
+        self.shared.index.read().walk(
+            &span,
+            &mut cursor,
+            at_rev,
+            knobs::SHORT_RANGE_KEYS_MAX.get(),
+            |_, _| key_count += 1,
+        );
         let record_count = if args.sort_target == SortTarget::Value {
             key_count
         } else {
@@ -62,7 +60,8 @@ impl View<'_> {
         };
         let reads_no_records =
             args.count_only || (args.is_from_index() && at_rev == self.current_rev);
-        cursor.is_done() && (reads_no_records || record_count <= SHORT_RECORDS_MAX)
+        cursor.is_done()
+            && (reads_no_records || record_count <= knobs::SHORT_RANGE_RECORDS_MAX.get())
     }
 
     /// Reads a range and passes each record to `sink`.
@@ -167,7 +166,8 @@ impl View<'_> {
         let limit = args.limit();
         let is_from_index = args.is_from_index();
         while !cursor.is_done() && chunk.next.is_none() {
-            let keys_max = KEYS_PER_LOCK.min((limit - chunk.records).saturating_add(1));
+            let keys_max =
+                knobs::KEYS_PER_LOCK.get().min((limit - chunk.records).saturating_add(1));
             let index = self.shared.index.read();
             index.walk(span, &mut cursor, at_rev, keys_max, |key, state| {
                 if chunk.next.is_some() {
@@ -216,7 +216,12 @@ impl View<'_> {
     fn count(&self, span: &Span<'_>, mut cursor: Cursor, at_rev: i64) -> i64 {
         let mut count = 0;
         while !cursor.is_done() && !self.is_cancelled() {
-            count += self.shared.index.read().count(span, &mut cursor, at_rev, KEYS_PER_LOCK);
+            count += self.shared.index.read().count(
+                span,
+                &mut cursor,
+                at_rev,
+                knobs::KEYS_PER_LOCK.get(),
+            );
         }
         i64::try_from(count).expect("there are fewer than 2^63 keys")
     }
@@ -236,7 +241,7 @@ impl View<'_> {
         let mut remaining = args.limit();
         while !cursor.is_done() && !result.more && !self.is_cancelled() {
             let index = self.shared.index.read();
-            index.walk(span, &mut cursor, at_rev, KEYS_PER_LOCK, |key, state| {
+            index.walk(span, &mut cursor, at_rev, knobs::KEYS_PER_LOCK.get(), |key, state| {
                 result.count += 1;
                 if !args.passes_filters(&state) {
                     return;
@@ -273,7 +278,7 @@ impl View<'_> {
                 span,
                 &mut cursor,
                 at_rev,
-                KEYS_PER_LOCK,
+                knobs::KEYS_PER_LOCK.get(),
                 |key, state| {
                     result.count += 1;
                     if args.passes_filters(&state) {
@@ -294,7 +299,9 @@ impl View<'_> {
         sink: &mut dyn FnMut(Record<'_>),
     ) -> Result<(), Error> {
         let mut pending = PendingRecords::default();
-        for chunk in sorter.finish().chunks(KEYS_PER_LOCK).take_while(|_| !self.is_cancelled()) {
+        for chunk in
+            sorter.finish().chunks(knobs::KEYS_PER_LOCK.get()).take_while(|_| !self.is_cancelled())
+        {
             for item in chunk {
                 if args.is_from_index() && item.record.is_empty() {
                     send_stored(args, self.backend, item.modified, sink)?;

@@ -61,6 +61,9 @@ struct Proxy {
 }
 
 pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
+    if let Some(seed) = knobs::seed() {
+        info!(seed, values = knobs::describe(seed), "drew the knobs of a build for tests");
+    }
     let registration = Registration::read(input)?;
     let (acceptor, member_tls) = security::read(input)?;
     let certificates = security::watch_expiry(acceptor.as_ref(), member_tls.as_ref())?;

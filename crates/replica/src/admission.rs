@@ -35,9 +35,8 @@ use self::fair_queue::{QueueHandle, QueuedWrite};
 use self::window::{Grant, Window};
 use crate::{ConfProposal, Proposal};
 
-/// The minimum window: the total cost of the writes that a thread may have in flight while the
-/// member keeps up and latency is low.
-pub const WINDOW: u64 = 2 << 20;
+/// The minimum window in production.
+pub const WINDOW: u64 = knobs::ADMISSION_WINDOW.production() as u64;
 
 /// The approximate memory of an RPC, excluding its proposal. Smaller proposals are counted only if
 /// they are queued; otherwise the minimum window bounds them.
@@ -123,7 +122,7 @@ pub trait Member {
     /// The size of the minimum window.
     #[inline]
     fn window(&self) -> u64 {
-        WINDOW
+        knobs::ADMISSION_WINDOW.get() as u64
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::etcdserverpb::ResponseHeader;
 use api::frame::{PREFIX_BYTES, TooLarge, prefix};
 use api::response::RangeResponseRef;
-use api::splice::{SPLICE_MIN, Splices};
+use api::splice::Splices;
 use api::wire::{Encode, append_varint};
 use bytes::Bytes;
 use mvcc::Record;
@@ -56,15 +56,8 @@ pub(crate) struct RangeCounts {
 /// Headroom for the frame's prefix, for the tag and the length of a nested response and of the
 /// header, and for the longest header.
 const HEADROOM_BYTES: usize = PREFIX_BYTES + 6 + 2 + 4 * 11;
-/// A frame without large key-value pairs is copied to the output if it is shorter than this.
-const COPY_BYTES_MAX: usize = 32 << 10;
-/// Key-value pairs are collected in buffers of this size. One buffer for all would be copied
-/// whenever it grows, and the allocator may make other threads wait meanwhile.
-const CHUNK_BYTES: usize = 128 << 10;
-/// Space for a key-value pair that is copied, with its tag and length.
-const COPIED_KV_BYTES_MAX: usize = SPLICE_MIN + 16;
-/// Giving a buffer of this size back to the system takes about a millisecond.
-const BACKGROUND_FREE_BYTES: usize = 8 << 20;
+/// Space for the tag and the length of a key-value pair.
+const KV_OVERHEAD_BYTES: usize = 16;
 
 /// The protobuf field number of the header, which is the same in all responses.
 const HEADER_FIELD: u8 = 1;
@@ -113,12 +106,13 @@ impl Frame {
 
     /// Appends a field with a key-value pair. A long key-value pair is not copied.
     pub(crate) fn record(&mut self, field: u8, kv: &Record<'_>) {
-        if self.bytes.len() > CHUNK_BYTES - COPIED_KV_BYTES_MAX {
-            self.start_chunk(CHUNK_BYTES);
+        let copied_bytes_max = knobs::SPLICE_BYTES_MIN.get() + KV_OVERHEAD_BYTES;
+        if self.bytes.len() > knobs::RESPONSE_CHUNK_BYTES.get().saturating_sub(copied_bytes_max) {
+            self.start_chunk(knobs::RESPONSE_CHUNK_BYTES.get());
         }
         self.bytes.push(tag(field, WIRE_LENGTH_DELIMITED));
         append_varint(&mut self.bytes, kv.len() as u64);
-        if kv.len() < SPLICE_MIN {
+        if kv.len() < knobs::SPLICE_BYTES_MIN.get() {
             return self.bytes.extend_from_slice(kv);
         }
         self.is_borrowed |= kv.is_in_file();
@@ -225,13 +219,17 @@ impl Frame {
     /// The whole content, if it is contiguous and short enough to be copied.
     pub(crate) fn small(&self) -> Option<&[u8]> {
         let bytes = self.bytes.get(self.start..).unwrap_or_default();
-        if self.splices.is_empty() && bytes.len() < COPY_BYTES_MAX { Some(bytes) } else { None }
+        if self.splices.is_empty() && bytes.len() < knobs::COPIED_FRAME_BYTES_MAX.get() {
+            Some(bytes)
+        } else {
+            None
+        }
     }
 
     /// Removes and returns the whole content, without copying it.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Bytes> + use<> {
         let bytes = match std::mem::take(&mut self.bytes) {
-            bytes if bytes.len() < BACKGROUND_FREE_BYTES => bytes.into(),
+            bytes if bytes.len() < knobs::BACKGROUND_FREE_BYTES.get() => bytes.into(),
             bytes => Bytes::from_owner(BackgroundFreeBuffer(bytes)),
         };
         let chunks = self.splices.take(bytes, self.start);
@@ -242,7 +240,8 @@ impl Frame {
     /// Removes and returns the single message, without its prefix.
     pub(crate) fn take_message(&mut self) -> Bytes {
         let message_start = self.start + PREFIX_BYTES;
-        let bytes = if self.splices.is_empty() && self.len() >= COPY_BYTES_MAX {
+        let bytes = if self.splices.is_empty() && self.len() >= knobs::COPIED_FRAME_BYTES_MAX.get()
+        {
             Bytes::from(std::mem::take(&mut self.bytes)).slice(message_start..)
         } else {
             let chunks: Vec<&[u8]> = self.splices.pieces(&self.bytes, message_start).collect();
@@ -255,7 +254,7 @@ impl Frame {
     /// Removes and returns the single message, without its prefix, in chunks. A long one is not
     /// copied.
     pub(crate) fn take_message_chunks(&mut self) -> Vec<Bytes> {
-        if self.is_borrowed || self.len() < CHUNK_BYTES {
+        if self.is_borrowed || self.len() < knobs::RESPONSE_CHUNK_BYTES.get() {
             return vec![self.take_message()];
         }
         self.start += PREFIX_BYTES;
@@ -357,7 +356,7 @@ mod tests {
     fn a_long_list_of_short_and_long_kvs_never_needs_a_large_buffer() {
         let record = |number: usize| api::mvccpb::KeyValue {
             key: number.to_string().into(),
-            value: vec![b'v'; number * 37 % (SPLICE_MIN + 500)].into(),
+            value: vec![b'v'; number * 37 % (knobs::SPLICE_BYTES_MIN.get() + 500)].into(),
             ..Default::default()
         };
         let header = ResponseHeader { revision: 9, ..ResponseHeader::default() };
@@ -367,7 +366,7 @@ mod tests {
         frame.start_message();
         for record in &expected.kvs {
             frame.record(2, &Record::Memory(&record.encode_to_vec().into()));
-            assert!(frame.bytes.len() <= CHUNK_BYTES);
+            assert!(frame.bytes.len() <= knobs::RESPONSE_CHUNK_BYTES.get());
         }
         frame.number(4, 1000);
         assert_eq!(frame.finish(&header).expect("small"), prost::Message::encoded_len(&expected));
@@ -380,7 +379,7 @@ mod tests {
         let (mut backend, mut committer) =
             Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default())
                 .expect("memory");
-        let record = Bytes::from(vec![b'r'; SPLICE_MIN]);
+        let record = Bytes::from(vec![b'r'; knobs::SPLICE_BYTES_MIN.get()]);
         backend.put(Bucket::Key, b"k", record.clone());
         let batch = backend.freeze().expect("a row");
         backend.handle_committed(committer.commit(batch).expect("memory"));

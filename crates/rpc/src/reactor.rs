@@ -41,8 +41,6 @@ const TICK_QUOTA_WAIT: Duration = Duration::from_millis(1);
 /// How often deadlines are checked otherwise. Keep-alive and the deadlines of streams are always
 /// checked at this interval.
 const TICK_LONG: Duration = Duration::from_secs(1);
-/// The size of the buffer that all sockets are read into.
-const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The maximum number of worker threads for hashes, snapshots and large ranges.
 const WORKERS_MAX: usize = 8;
 
@@ -138,7 +136,7 @@ impl EventLoop {
             quota_wait_timer: Box::pin(tokio::time::sleep(TICK_QUOTA_WAIT)),
             next_long_tick: now + TICK_LONG,
             shutdown_deadline: None,
-            read_buffer: vec![0; READ_BUFFER_BYTES],
+            read_buffer: vec![0; knobs::READ_BUFFER_BYTES.get()],
             dirty_connections: Vec::new(),
             dirty_next_iteration: Vec::new(),
             yielder: Yielder::default(),

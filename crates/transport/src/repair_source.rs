@@ -23,7 +23,7 @@ use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
 use crate::incoming::{InBody, ReadTimeouts, read_body};
 use crate::io::with_timeout;
 use crate::response::{ErrorResponse, HttpResponse, boxed_error, content, error, wrong_method};
-use crate::snapshot::{CHUNK_BYTES, CHUNKS_MAX};
+use crate::snapshot::CHUNKS_MAX;
 use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
 
 const OCTET_STREAM: &str = "application/octet-stream";
@@ -201,7 +201,7 @@ async fn serve_database(source: Arc<dyn Donor>) -> Result<HttpResponse, ErrorRes
     spawn_blocking(move || {
         let mut offset = 0;
         loop {
-            let mut chunk = vec![0; CHUNK_BYTES];
+            let mut chunk = vec![0; knobs::SNAPSHOT_CHUNK_BYTES.get()];
             let read = database.read_at(&mut chunk, offset);
             let len = *read.as_ref().unwrap_or(&0);
             chunk.truncate(len);

@@ -24,8 +24,6 @@ pub use self::send::SnapshotDb;
 pub(crate) const PATH: &str = api::http::PeerEndpoint::Snapshot.path();
 /// How many chunks of a database may wait for the socket or the disk.
 pub(crate) const CHUNKS_MAX: usize = 4;
-/// The size of the chunks in which a database is read and written.
-pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
 /// Stores the databases that are received.
 pub(crate) trait Store: Send + Sync {

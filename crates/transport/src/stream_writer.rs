@@ -43,10 +43,6 @@ use crate::status::Failure;
 /// The maximum number of messages that wait for a stream.
 pub const STREAM_MESSAGES_MAX: usize = 4096;
 
-/// The size at which no more messages are added to a chunk. A larger message is left to the
-/// stream's task.
-const CHUNK_BYTES: usize = 64 << 10;
-
 /// An empty queue keeps capacity for this many messages.
 const RETAINED_CAPACITY: usize = 256;
 
@@ -241,7 +237,9 @@ impl Stream {
         };
         let count = state.messages.len();
         drop(state);
-        self.fill(&mut chunk_writer, shared, count, |message| message.encoded_len() <= CHUNK_BYTES);
+        self.fill(&mut chunk_writer, shared, count, |message| {
+            message.encoded_len() <= knobs::PEER_STREAM_CHUNK_BYTES.get()
+        });
         // A full send buffer starts the write timeout, which needs the runtime.
         let _runtime = shared.handle.enter();
         // If the caller is a task, tokio's cooperative scheduling budget must not defer the write.
@@ -272,7 +270,7 @@ impl Stream {
                 chunk_writer.push_handshake_metadata(shared.owner.introduction());
             }
             chunk_writer.push(&message);
-            if chunk_writer.chunk_len() >= CHUNK_BYTES {
+            if chunk_writer.chunk_len() >= knobs::PEER_STREAM_CHUNK_BYTES.get() {
                 break;
             }
         }

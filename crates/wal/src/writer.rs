@@ -21,8 +21,6 @@ pub const SEGMENT_BYTES: u64 = 64_000_000;
 pub const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 /// A short segment has the usual size divided by this.
 const SHORT_SEGMENT_DIVISOR: u64 = 8;
-/// How many encoded bytes may wait in memory for the next fsync.
-const PENDING_BYTES_MAX: usize = 128 << 10;
 /// A write buffer that has grown beyond this size is shrunk after use.
 const RETAINED_BUFFER_BYTES: usize = 4 << 20;
 
@@ -294,7 +292,11 @@ impl<D: Disk> Wal<D> {
             if must_sync {
                 return wal.flush_and_sync();
             }
-            if wal.encoder.buf.len() > PENDING_BYTES_MAX { wal.flush() } else { Ok(()) }
+            if wal.encoder.buf.len() > knobs::WAL_PENDING_BYTES_MAX.get() {
+                wal.flush()
+            } else {
+                Ok(())
+            }
         })
     }
 

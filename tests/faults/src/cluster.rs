@@ -142,7 +142,10 @@ impl FaultyCluster {
         if let Some(network) = &mut self.network {
             network.open(member).await?;
         }
-        let server = self.processes.launch(member, &[])?;
+        // Members with different knobs must still agree.
+        let seed = knobs::seed().map(|seed| seed.wrapping_add(member as u64).to_string());
+        let variable = seed.as_deref().map(|seed| (knobs::SEED_VARIABLE, seed));
+        let server = self.processes.launch_with(member, &[], variable.as_slice())?;
         if let Some(network) = &self.network {
             network.is_process(member, server.pid());
         }

@@ -6,7 +6,7 @@ use super::Finding;
 /// ranks.
 const RANKS: &[&[&str]] = &[
     &["platform"],
-    &["gotext", "hotspots", "known-bugs", "profiler", "shell", "stdio", "urls"],
+    &["gotext", "hotspots", "knobs", "known-bugs", "profiler", "shell", "stdio", "urls"],
     &["api", "cobra", "dial", "failpoints", "http2", "raft", "settings", "x509"],
     &["bolt", "daemon", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend"],

@@ -12,7 +12,7 @@ use crate::etcdserverpb::{
 use crate::frame::encode_spliced;
 use crate::mvccpb::event::EventType;
 use crate::mvccpb::{Event, KeyValue};
-use crate::splice::{SPLICE_MIN, Splices};
+use crate::splice::Splices;
 use crate::strategies;
 use crate::wire::Encode;
 use bytes::Bytes;
@@ -38,8 +38,8 @@ fn large_key_values_are_written_without_copying() {
     let encoded_kv = |len: usize| Bytes::from(vec![b'r'; len]);
     let kvs = [
         encoded_kv(10),
-        encoded_kv(SPLICE_MIN),
-        encoded_kv(SPLICE_MIN - 1),
+        encoded_kv(knobs::SPLICE_BYTES_MIN.get()),
+        encoded_kv(knobs::SPLICE_BYTES_MIN.get() - 1),
         encoded_kv(9000),
         encoded_kv(0),
     ];

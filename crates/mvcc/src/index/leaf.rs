@@ -8,11 +8,6 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// A leaf is full at this many keys or bytes. The limits bound the work of an insertion, which
-/// moves the records after it.
-const KEYS_MAX: usize = 128;
-const BYTES_MAX: usize = 4096;
-
 /// The steps in which the buffers grow. Doubling them would leave a third of the index's memory
 /// unused.
 const GROWTH_BYTES: usize = 256;
@@ -40,14 +35,16 @@ impl Leaf {
 
     /// Whether the leaf is to be split. A single key may have any length.
     pub(super) fn is_full(&self) -> bool {
-        self.len() >= KEYS_MAX || (self.len() > 1 && self.bytes.len() - self.start(0) >= BYTES_MAX)
+        self.len() >= knobs::LEAF_KEYS_MAX.get()
+            || (self.len() > 1 && self.bytes.len() - self.start(0) >= knobs::LEAF_BYTES_MAX.get())
     }
 
     /// Whether the keys of both leaves fit into one without filling it, even if they share no
     /// prefix.
     pub(super) fn fits_with(&self, other: &Self) -> bool {
         let bytes = |leaf: &Self| leaf.bytes.len() + leaf.len() * leaf.start(0);
-        self.len() + other.len() <= KEYS_MAX / 2 && bytes(self) + bytes(other) < BYTES_MAX
+        self.len() + other.len() <= knobs::LEAF_KEYS_MAX.get() / 2
+            && bytes(self) + bytes(other) < knobs::LEAF_BYTES_MAX.get()
     }
 
     #[inline]
@@ -99,7 +96,8 @@ impl Leaf {
     /// Whether `key` can be inserted without making the other records much longer. They grow if the
     /// key does not share the leaf's prefix.
     pub(super) fn accepts_cheaply(&self, key: &[u8]) -> bool {
-        (self.start(0) - common_prefix_len(self.prefix(), key)) * self.len() <= BYTES_MAX
+        (self.start(0) - common_prefix_len(self.prefix(), key)) * self.len()
+            <= knobs::LEAF_BYTES_MAX.get()
     }
 
     /// Inserts a key at the position that [`Leaf::search`] has returned.

@@ -22,9 +22,6 @@ const PARTIAL: u8 = 1;
 const LONG: u8 = 2;
 const LEASED: u8 = 3;
 
-/// The maximum number of changes in a packed history. A lookup scans them linearly.
-const CHANGES_MAX: usize = 12;
-
 /// Reads and changes packed histories, and holds those that are too long to be packed.
 #[derive(Debug, Default)]
 pub(super) struct Histories {
@@ -134,7 +131,8 @@ impl Histories {
         let stays_short = match Packed::parse(packed) {
             // A change takes at least two bytes, so most histories need not be counted.
             Packed::Short(_, changes) => {
-                changes.bytes.len() < 2 * CHANGES_MAX || changes.count() < CHANGES_MAX
+                changes.bytes.len() < 2 * knobs::PACKED_CHANGES_MAX.get()
+                    || changes.count() < knobs::PACKED_CHANGES_MAX.get()
             }
             Packed::Long(_) => false,
         };
@@ -235,7 +233,7 @@ fn split_lease(packed: &[u8]) -> (i64, &[u8]) {
 
 /// Writes `history` to `out` unless it is too long; returns whether it did.
 fn pack(history: &KeyHistory, out: &mut Vec<u8>) -> bool {
-    if history.changes().len() > CHANGES_MAX {
+    if history.changes().len() > knobs::PACKED_CHANGES_MAX.get() {
         return false;
     }
     match history.compacted_origin() {

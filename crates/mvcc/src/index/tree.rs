@@ -8,7 +8,9 @@ use super::leaf::{Leaf, common_prefix_len};
 
 /// A branch is split beyond this many children, and two are merged if they have half as many
 /// together.
-const CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 32 };
+fn children_max() -> usize {
+    if cfg!(test) { 4 } else { knobs::BRANCH_CHILDREN_MAX.get() }
+}
 
 /// The live key count of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -227,7 +229,7 @@ impl Node {
         let right_sibling = child.change(key, edit);
         self.live_count = self.live_count.plus(child.live_count);
         children.insert(pos + 1, right_sibling?);
-        let right_sibling = if children.len() > CHILDREN_MAX {
+        let right_sibling = if children.len() > children_max() {
             let half = children.split_off(children.len() / 2);
             children.shrink_to_fit();
             Some(Self::branch(half))
@@ -269,7 +271,7 @@ impl Node {
                 leaf.append(sibling)
             }
             (NodeKind::Branch(children), NodeKind::Branch(sibling))
-                if children.len() + sibling.len() <= CHILDREN_MAX / 2 =>
+                if children.len() + sibling.len() <= children_max() / 2 =>
             {
                 sibling[0].from = std::mem::take(&mut next.from);
                 children.append(sibling);

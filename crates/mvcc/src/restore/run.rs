@@ -6,9 +6,6 @@
 
 use crate::index::{Change, Origin, common_prefix_len, varint};
 
-/// A run is stored in blocks of about this size, each of which is freed as soon as it is read.
-const BLOCK_BYTES: usize = 16 << 10;
-
 /// What the index needs of a record, besides its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct IndexEntry {
@@ -63,7 +60,7 @@ impl SortedRun {
             varint::put(&mut block, (key.len() - shared_len) as u64);
             block.extend_from_slice(&record[shared_len..]);
             previous = key;
-            if block.len() >= BLOCK_BYTES {
+            if block.len() >= knobs::RESTORE_BLOCK_BYTES.get() {
                 // A clone has no spare capacity.
                 blocks.push(block.clone());
                 block.clear();

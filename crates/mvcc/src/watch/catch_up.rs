@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::group::WatcherGroup;
-use super::pass::{ScanResult, SyncPass, WATCHERS_MAX, WatcherEvents};
-use super::shared_scan::{RECENT_REVISIONS, TIERS};
+use super::pass::{ScanResult, SyncPass, WatcherEvents};
+use super::shared_scan::TIERS;
 use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::{Error, Event};
@@ -47,7 +47,7 @@ impl Hub {
         let compact_rev = reader.compact_revision();
         self.resume_next_stream();
         self.cancel_all_compacted(compact_rev, out);
-        let recent_start = (self.revision - RECENT_REVISIONS, 0);
+        let recent_start = (self.revision - knobs::WATCH_RECENT_REVISIONS.get() as i64, 0);
         for _ in 0..GROUPS {
             self.last_served_group = (self.last_served_group + 1) % GROUPS;
             match self.last_served_group {
@@ -113,7 +113,11 @@ impl Hub {
         compact_rev: i64,
         out: &mut Vec<Response>,
     ) -> Result<Option<(i64, WatcherKey)>, Error> {
-        let next = self.unsynced_queue.range((after, Bound::Unbounded)).take(WATCHERS_MAX).copied();
+        let next = self
+            .unsynced_queue
+            .range((after, Bound::Unbounded))
+            .take(knobs::WATCH_PASS_WATCHERS_MAX.get())
+            .copied();
         let (blocked_watchers, mut selected_watchers): (Vec<_>, Vec<_>) =
             next.partition(|(_, watcher)| self.is_full(self.watchers[*watcher].stream));
         for (_, watcher) in blocked_watchers {

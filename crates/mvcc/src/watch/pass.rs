@@ -17,13 +17,8 @@ use crate::record::decode;
 use crate::view::View;
 use crate::{Error, Event, EventKind, Rev};
 
-/// The number of watchers served in one pass. A revision that was begun is finished unless one
-/// record has more watchers.
-pub(super) const WATCHERS_MAX: usize = 512;
 /// The number of revisions in one response.
 const REVISIONS_MAX: usize = 1000;
-/// The number of records read in one pass. A revision that was begun is always finished.
-pub(super) const RECORDS_MAX: usize = 4096;
 /// The number of bytes of events collected in one pass if all of its watchers allow fragments.
 const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
 /// The most bytes that the encoding of an event adds to its records.
@@ -106,8 +101,8 @@ impl<'a> SyncPass<'a> {
     pub(super) fn walk(mut self, first_revision: i64) -> Result<ScanResult, Error> {
         // A scan begins by copying all uncommitted records of its range, so the range is no longer
         // than a pass can read.
-        let mut end =
-            (self.hub.revision + 1).min(first_revision.saturating_add(RECORDS_MAX as i64));
+        let mut end = (self.hub.revision + 1)
+            .min(first_revision.saturating_add(knobs::WATCH_PASS_RECORDS_MAX.get() as i64));
         let from = Rev::first_of(first_revision).to_key();
         let to = Rev::first_of(end).to_key();
         let mut status = Ok(());
@@ -129,10 +124,10 @@ impl<'a> SyncPass<'a> {
             self.revision_count += usize::from(self.result.events.len() > self.earlier_event_count);
             // Stop early if one more revision of the average size would have to be read twice.
             let expected_bytes = self.bytes + self.bytes / self.revision_count.max(1);
-            let is_full = self.result.records >= RECORDS_MAX
+            let is_full = self.result.records >= knobs::WATCH_PASS_RECORDS_MAX.get()
                 || expected_bytes > self.bytes_max
                 || self.revision_count >= REVISIONS_MAX
-                || self.result.watcher_events.len() > WATCHERS_MAX;
+                || self.result.watcher_events.len() > knobs::WATCH_PASS_WATCHERS_MAX.get();
             if is_full {
                 return Ok(Some(rev.main));
             }
@@ -149,7 +144,7 @@ impl<'a> SyncPass<'a> {
         let kv = decode(value)?;
         let kind = if tombstone { EventKind::Delete } else { EventKind::Put };
         self.group.find(kv.key, &mut self.matched_watchers);
-        if self.matched_watchers.len() > WATCHERS_MAX {
+        if self.matched_watchers.len() > knobs::WATCH_PASS_WATCHERS_MAX.get() {
             self.result.overflow_watchers = std::mem::take(&mut self.matched_watchers);
             self.drop_last_revision();
             return Ok(Some(rev.main));

@@ -17,15 +17,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::group::WatcherGroup;
-use super::pass::{ScanResult, SyncPass, WATCHERS_MAX};
+use super::pass::{ScanResult, SyncPass};
 use super::watcher::{ScanKey, SyncState, WatcherKey};
 use super::{Hub, Response};
 use crate::Error;
 
 pub(super) const TIERS: usize = 5;
-/// The first tier is for watchers that lack at most this many revisions.
-pub(super) const RECENT_REVISIONS: i64 = 256;
-/// Each further tier reaches this many times as far, and the last one has no limit.
+/// The first tier reaches back [`knobs::WATCH_RECENT_REVISIONS`]. Each further one reaches this
+/// many times as far, and the last one has no limit.
 const TIER_FACTOR: i64 = 16;
 
 /// The delay for each record without an event, which is many times as long as reading it takes.
@@ -154,7 +153,8 @@ impl Hub {
     /// Puts a watcher that is behind into a scan.
     pub(super) fn join_scan(&mut self, key: WatcherKey, is_new: bool) {
         let watcher = &mut self.watchers[key];
-        let relative_lag = (self.revision - watcher.min_revision) / RECENT_REVISIONS;
+        let relative_lag =
+            (self.revision - watcher.min_revision) / knobs::WATCH_RECENT_REVISIONS.get() as i64;
         let tier_index = relative_lag.checked_ilog(TIER_FACTOR).map_or(0, |log| log as usize + 1);
         let tier_index = tier_index.min(TIERS - 1);
         let tier = &mut self.tiers.tiers[tier_index];
@@ -217,7 +217,7 @@ impl Hub {
         let scan = self.tiers.tiers[tier].current();
         if scan.position >= scan.end {
             let finished_watchers: Vec<_> =
-                scan.watchers.iter().take(WATCHERS_MAX).copied().collect();
+                scan.watchers.iter().take(knobs::WATCH_PASS_WATCHERS_MAX.get()).copied().collect();
             for (_, watcher) in finished_watchers {
                 self.detach(watcher);
                 self.sync_or_join_scan(watcher);

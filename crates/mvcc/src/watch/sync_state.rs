@@ -8,10 +8,6 @@ use super::watcher::{StreamKey, SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::Reader;
 
-/// The number of stalled watchers of a stream that resume at a time. If all did, most of them would
-/// only stall again.
-const RESUMED_WATCHERS_MAX: usize = 128;
-
 impl Hub {
     /// Handles a gap up to the store's current revision, or up to a deletion in progress, whose
     /// events are still to come.
@@ -141,7 +137,8 @@ impl Hub {
             .stalled_watchers
             .range((Bound::Excluded(stream.last_resumed_watcher), Bound::Unbounded));
         let earlier = stream.stalled_watchers.range(..=stream.last_resumed_watcher);
-        let entries: Vec<_> = later.chain(earlier).take(RESUMED_WATCHERS_MAX).copied().collect();
+        let entries: Vec<_> =
+            later.chain(earlier).take(knobs::WATCH_RESUMED_WATCHERS_MAX.get()).copied().collect();
         if entries.len() == stream.stalled_watchers.len() {
             self.resuming_streams.remove(&key);
         }

@@ -1,6 +1,6 @@
 //! Restoring and replacing stores with long values or a large index.
 
-use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
+use backend::{Backend, Bucket};
 use bytes::Bytes;
 use mvcc::{CompactionProgress, Error, RangeArgs, SortOrder, SortTarget, Store};
 use platform::{Disk, MemDisk, OsDisk};
@@ -118,7 +118,10 @@ fn a_compaction_commits_few_large_records_at_a_time() {
             }
         }
         let records = member.backend.pending();
-        assert!(records <= REWRITTEN_BYTES_MAX / VALUE_BYTES + 1, "{records} rows in one commit");
+        assert!(
+            records <= knobs::REWRITTEN_BYTES_MAX.get() / VALUE_BYTES + 1,
+            "{records} rows in one commit"
+        );
         removed += records;
         let committed = member.committer.commit(batch).expect("a commit");
         member.backend.handle_committed(committed);

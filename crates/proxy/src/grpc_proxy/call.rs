@@ -25,14 +25,10 @@ use super::payload_log;
 pub(super) const NOT_READING: Status =
     Status::fixed(Code::Unavailable, "grpc-proxy: the client does not read its responses");
 
-/// The maximum size of a batch of requests.
-const BATCH_BYTES: usize = 16 << 10;
 /// The largest response that is compressed for a client that uses gzip. Compression blocks all
 /// other clients.
 // DIFF(etcd): etcd's proxy compresses responses of any size.
 const COMPRESSED_BYTES_MAX: usize = 1 << 20;
-/// A longer response is sent from the buffer in which it has arrived.
-const COPIED_BYTES_MAX: usize = 16 << 10;
 
 pub(super) struct Call {
     pub(super) head: Head,
@@ -110,7 +106,7 @@ impl Call {
         poll_fn(|context| {
             let mut batch = Vec::new();
             let mut bytes = 0;
-            while bytes < BATCH_BYTES {
+            while bytes < knobs::PROXY_REQUEST_BATCH_BYTES.get() {
                 match self.poll_request(context.waker())? {
                     Poll::Ready(Some(request)) => {
                         bytes += PREFIX_BYTES + request.len();
@@ -120,7 +116,7 @@ impl Call {
                     Poll::Pending | Poll::Ready(None) => break,
                 }
             }
-            self.was_batch_full.set(bytes >= BATCH_BYTES);
+            self.was_batch_full.set(bytes >= knobs::PROXY_REQUEST_BATCH_BYTES.get());
             Poll::Ready(Ok(batch))
         })
         .await
@@ -148,7 +144,7 @@ impl Call {
             return Err(NOT_READING);
         }
         let is_compressed = self.head.allows_gzip && response.len() <= COMPRESSED_BYTES_MAX;
-        if response.len() > COPIED_BYTES_MAX && !is_compressed {
+        if response.len() > knobs::PROXY_COPIED_BYTES_MAX.get() && !is_compressed {
             let prefix = frame::prefix(response.len()).map_err(too_large)?;
             self.on_response(response);
             self.stream_handle.send_message(&self.head, prefix, response.clone());

@@ -57,8 +57,6 @@ const UNCOUNTED_KEY_BYTES: usize = 256;
 /// The copies of a watcher's keys: in its broadcast, and in the request to a member before and
 /// after it is encoded.
 const KEY_COPIES: usize = 3;
-/// How many bytes of responses are collected before they go to the connection.
-const CHUNK_BYTES: usize = 32 << 10;
 /// How long a progress request initially delays events so that lagging watchers can catch up, in
 /// addition to two RTTs.
 const DELIVERY_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -113,8 +111,8 @@ impl WatchProxyStream<'_> {
             self.call.writable().await;
             tokio::task::consume_budget().await;
             let mut watchers = self.watchers.borrow_mut();
-            let mut frames = Vec::with_capacity(CHUNK_BYTES);
-            while frames.len() < CHUNK_BYTES {
+            let mut frames = Vec::with_capacity(knobs::PROXY_WATCH_CHUNK_BYTES.get());
+            while frames.len() < knobs::PROXY_WATCH_CHUNK_BYTES.get() {
                 let Some(id) = self.ready_queue.pop() else { break };
                 let Some(watcher) = watchers.get_mut(&id) else { continue };
                 if let Some(final_response) =

@@ -9,10 +9,6 @@ use bytes::Bytes;
 
 use super::key_range::KeyRange;
 
-/// A write to more ranges than this clears the whole cache, which is cheaper than invalidating each
-/// range.
-const RANGES_MAX: usize = 256;
-
 // The field numbers of `TxnRequest`, `Compare` and `RequestOp`.
 const TXN_COMPARE: u32 = 1;
 const TXN_SUCCESS: u32 = 2;
@@ -51,7 +47,11 @@ impl<'a> WriteSummary<'a> {
     }
 
     fn add_range(&mut self, key: &[u8], end: &[u8]) {
-        if self.ranges.as_ref().is_some_and(|ranges| ranges.len() >= RANGES_MAX) {
+        if self
+            .ranges
+            .as_ref()
+            .is_some_and(|ranges| ranges.len() >= knobs::PROXY_INVALIDATED_RANGES_MAX.get())
+        {
             self.ranges = None;
         }
         if let Some(ranges) = &mut self.ranges {

@@ -22,11 +22,6 @@ use crate::data_dir::DataDir;
 use crate::survey::Refusal;
 use crate::{FILE_MODE, pairing};
 
-/// The maximum number of entries in one commit.
-const BATCH_ENTRIES: usize = 1000;
-/// The maximum number of bytes of records in one transaction of the copy.
-const COPY_BYTES: usize = 16 << 20;
-
 /// Applies `entries`, which end at `snapshot`, to a copy of `old`, and returns its path. The copy
 /// is fsynced when it is installed.
 pub(super) fn replay<D: Disk>(
@@ -55,7 +50,7 @@ fn copy<D: Disk>(disk: &D, old: &ReadTx, path: &Path, options: &Options) -> Resu
     let options =
         bolt::Options { page_size: old.page_size(), no_sync: true, map_bytes, alloc_bytes };
     let mut copy = bolt::Db::open(disk.clone(), path, options)?;
-    Ok(bolt::compact(old, &mut copy, COPY_BYTES)?)
+    Ok(bolt::compact(old, &mut copy, knobs::REPLAY_COPY_BYTES.get())?)
 }
 
 fn apply_to<D: Disk>(
@@ -97,7 +92,8 @@ pub fn apply_entries<D: Disk>(
     let (mut applier, _hub) =
         Applier::restore(backend, options, cluster, conf_state, applied, now)?;
     let mut intake = ApplyQueue::default();
-    let mut inputs = entries.chunks(BATCH_ENTRIES).map(|part| Input::Entries(part.to_vec()));
+    let mut inputs =
+        entries.chunks(knobs::REPLAY_BATCH_ENTRIES.get()).map(|part| Input::Entries(part.to_vec()));
     loop {
         if intake.is_empty() {
             let Some(input) = inputs.next() else { break };

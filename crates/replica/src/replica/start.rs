@@ -24,14 +24,8 @@ use crate::reads::Reads;
 use crate::retention::{Receivers, Retention};
 use crate::wal_writes::PendingWalWrites;
 
-/// The maximum size of a message to a peer in bytes, as in etcd.
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-
 /// The maximum number of unacknowledged appends to a follower, as in etcd.
 pub const INFLIGHT_MESSAGES_MAX: usize = 512;
-
-/// The maximum number of bytes of committed entries that apply gets before it has acknowledged any.
-const COMMITTED_BYTES_MAX: u64 = 16 << 20;
 
 /// The maximum number of bytes of uncommitted proposals in one term.
 const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
@@ -163,7 +157,7 @@ pub enum BootError {
 impl Options {
     /// The limit on the entries in flight to one follower.
     pub(super) fn inflight_bytes_max(&self) -> Option<u64> {
-        self.log_bytes.map(|bytes| MESSAGE_BYTES_MAX.max(bytes as u64))
+        self.log_bytes.map(|bytes| knobs::APPEND_BYTES_MAX.get().max(bytes) as u64)
     }
 }
 
@@ -272,8 +266,8 @@ fn raft_config(options: &Options, applied: u64) -> Config {
         applied,
         async_storage_writes: true,
         app_manages_recovery: true,
-        max_size_per_msg: MESSAGE_BYTES_MAX,
-        max_committed_size_per_ready: COMMITTED_BYTES_MAX,
+        max_size_per_msg: knobs::APPEND_BYTES_MAX.get() as u64,
+        max_committed_size_per_ready: knobs::COMMITTED_BYTES_MAX.get() as u64,
         max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
         max_inflight_msgs: options.inflight_messages_max,
         max_inflight_bytes: options.inflight_bytes_max().unwrap_or(0),

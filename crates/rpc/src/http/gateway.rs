@@ -32,9 +32,6 @@ pub(crate) const PREFIX: &str = "/v3/";
 /// compact.
 const JSON_EXPANSION_FACTOR: usize = 4;
 
-/// A long list is converted in chunks of this size, as fast as its client reads.
-const CHUNK_BYTES: usize = 128 << 10;
-
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 /// The header field that repeats the `content-type` of the gRPC call.
@@ -111,7 +108,8 @@ impl Gateway {
             }
         };
         let body = if response.len() > 1 {
-            let parts = Box::new(json::Parts::new(route.output, response, CHUNK_BYTES));
+            let parts =
+                Box::new(json::Parts::new(route.output, response, knobs::JSON_CHUNK_BYTES.get()));
             Body::Parts { parts, must_yield: false }
         } else {
             let mut text = String::new();

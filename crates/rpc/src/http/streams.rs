@@ -31,8 +31,6 @@ use crate::transport::Remote;
 
 /// The backpressure threshold: a task pauses while its response has more unsent bytes than this.
 const UNSENT_BYTES_MAX: usize = 64 << 10;
-/// The largest chunk of a response that goes to the connection at once.
-const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of response chunks in flight to the reactor.
 const CHUNKS_IN_FLIGHT_MAX: usize = 2;
 /// The part of the headers that does not count as an incomplete request. The limit on calls bounds
@@ -288,7 +286,8 @@ async fn respond(
     reservation: &TaskReservation,
 ) {
     let unconverted_bytes = response.body().unconverted_bytes();
-    let response = response.map(|body| ResponseBody::in_chunks(body, CHUNK_BYTES_MAX, reservation));
+    let response = response
+        .map(|body| ResponseBody::in_chunks(body, knobs::HTTP_CHUNK_BYTES_MAX.get(), reservation));
     let (mut head, mut body) = response.into_parts();
     let len = body.size_hint().exact();
     if let Some(len) = len {

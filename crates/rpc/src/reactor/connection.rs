@@ -24,13 +24,6 @@ const FIRST_LINE_MAX: usize = 4096;
 /// How long input is drained from a closing connection. The kernel would drop the last output if
 /// the socket were closed with unread input.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of reads per connection per iteration.
-const READS_PER_ITERATION_MAX: usize = 16;
-/// The maximum number of write-and-refill rounds per connection per iteration.
-const WRITES_PER_ITERATION_MAX: usize = 64;
-/// After this many bytes a connection continues in the next iteration, so that a long response does
-/// not hold up other ones.
-const ITERATION_BYTES_MAX: usize = 256 << 10;
 
 /// Whether the first line is that of an HTTP/1 request; `None` while it is incomplete. A connection
 /// that begins otherwise is closed without a response, as in etcd.
@@ -124,7 +117,7 @@ impl Connection {
     pub(crate) fn read(&mut self, buffer: &mut [u8], reactor: &mut ReactorState) -> NextAction {
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
-        for _ in 0..READS_PER_ITERATION_MAX {
+        for _ in 0..knobs::READS_PER_ITERATION_MAX.get() {
             if let Phase::Http2(http2) = &mut self.phase
                 && http2.update_read_pause()
             {
@@ -228,8 +221,10 @@ impl Connection {
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
         let mut iteration_bytes = 0;
-        for _ in 0..WRITES_PER_ITERATION_MAX {
-            if iteration_bytes >= ITERATION_BYTES_MAX && !http2.has_borrowed_responses() {
+        for _ in 0..knobs::WRITES_PER_ITERATION_MAX.get() {
+            if iteration_bytes >= knobs::ITERATION_BYTES_MAX.get()
+                && !http2.has_borrowed_responses()
+            {
                 break;
             }
             if !http2.output().has_remaining() {

@@ -31,10 +31,6 @@ use reads::Reads;
 pub(crate) use reads::{Downgrade, PendingRead, ReadBatch, ReadOp};
 use watches::Watches;
 
-/// With up to this many requests, a reactor runs consensus inline. A busier one leaves it to the
-/// `peers` thread.
-const INLINE_REQUESTS_MAX: usize = 4;
-
 /// The cause of a rejection by [`Link::send_to_consensus`].
 pub(crate) const CONSENSUS_QUEUE_FULL: &str = "the queue of consensus is full";
 
@@ -94,7 +90,7 @@ impl Pending {
         let proposals = self.proposals.batch_len();
         let reads = self.reads.batch_len();
         if proposals + reads > 0 {
-            let run_inline = proposals + reads <= INLINE_REQUESTS_MAX;
+            let run_inline = proposals + reads <= knobs::INLINE_REQUESTS_MAX.get();
             let _inline_guard = if run_inline { link.consensus_task.try_inline() } else { None };
             if proposals > 0 {
                 self.proposals.submit(link, now, observer, &mut self.failures);

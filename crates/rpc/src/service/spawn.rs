@@ -11,9 +11,6 @@ use crate::reactor_state::ReactorState;
 use crate::task::internal_client::InternalClient;
 use crate::task::{CancelOnDrop, Cancelled, Job, ResponseBudget, TaskMessage};
 
-/// The maximum number of stream responses that a task may produce ahead of the connection.
-const BUFFERED_RESPONSES_MAX: usize = 8;
-
 /// Passes the responses of a streaming call from its task to the reactor.
 #[derive(Debug)]
 pub(crate) struct ResponseSender {
@@ -124,7 +121,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let (cancel, mut cancelled) = CancelOnDrop::new();
-    let (frames, receiver) = mpsc::channel(BUFFERED_RESPONSES_MAX);
+    let (frames, receiver) = mpsc::channel(knobs::BUFFERED_RESPONSES_MAX.get());
     let to_reactor = reactor.tasks.to_reactor.clone();
     let work = job(ResponseSender { frames, to_reactor: to_reactor.clone(), call });
     tokio::spawn(async move {

@@ -13,8 +13,6 @@ use tokio::time::Instant;
 
 /// The bytes of a snapshot that one message contains, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
-/// The number of messages that another thread reads in one go.
-const READ_AHEAD_BLOBS: usize = 8;
 
 /// The position up to which a snapshot was read.
 pub(crate) struct SnapshotCursor {
@@ -60,7 +58,7 @@ impl SnapshotCursor {
     pub(crate) fn read(&mut self) -> Result<(), Status> {
         let size = self.image.size();
         let yielder = Yielder::default();
-        while self.blobs.len() < READ_AHEAD_BLOBS && self.offset < size {
+        while self.blobs.len() < knobs::SNAPSHOT_READ_AHEAD_BLOBS.get() && self.offset < size {
             let mut blob = vec![0; BLOB_BYTES];
             let read = self.image.read_at(self.offset, &mut blob).map_err(|error| match error {
                 bolt::Error::Corrupted(_) => {
@@ -79,7 +77,7 @@ impl SnapshotCursor {
             let remaining_bytes = size.saturating_sub(self.offset);
             self.blobs.push(Blob { data: blob.into(), remaining_bytes });
         }
-        if self.offset >= size && self.blobs.len() < READ_AHEAD_BLOBS {
+        if self.offset >= size && self.blobs.len() < knobs::SNAPSHOT_READ_AHEAD_BLOBS.get() {
             let checksum = self.hasher.clone().finish();
             self.blobs
                 .push(Blob { data: Bytes::copy_from_slice(checksum.as_ref()), remaining_bytes: 0 });

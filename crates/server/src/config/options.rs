@@ -26,8 +26,6 @@ const BYTES_PER_RPC: u64 = 4 << 10;
 const LOG_MEMORY_DIVISOR: u64 = 32;
 /// The cap on that size, which also applies without a memory limit.
 const LOG_BYTES_MAX: usize = 64 << 20;
-/// The maximum size of the applied entries that are cached for slightly lagging followers.
-const LOG_CACHE_BYTES_MAX: usize = 4 << 20;
 /// The size of a WAL segment of a member with small files. Two segments are preallocated.
 const SMALL_SEGMENT_BYTES: u64 = 4_000_000;
 /// The initial size of the database's memory map of such a member.
@@ -100,7 +98,7 @@ pub(crate) fn replica(
         pre_vote: config.pre_vote,
         change_ticks: config.timeouts().request_ticks(tick),
         catchup_entries: config.snapshot_catchup_entries,
-        cache_bytes: log_bytes(resources).min(LOG_CACHE_BYTES_MAX),
+        cache_bytes: log_bytes(resources).min(knobs::LOG_CACHE_BYTES_MAX.get()),
         log_bytes: Some(log_bytes(resources)),
         inflight_messages_max: replica::INFLIGHT_MESSAGES_MAX,
         leases,
@@ -141,10 +139,6 @@ fn backend(config: &Config) -> backend::Options {
     }
 }
 
-/// The number of keys that a large deletion removes in one blocking step: about a millisecond of
-/// work.
-const DELETION_STEP_KEYS: usize = 1024;
-
 fn learner_space(config: &Config, extra_settings: &ExtraSettings) -> apply::LearnerSpace {
     if extra_settings.standby() {
         apply::LearnerSpace::FallsBehind
@@ -176,7 +170,7 @@ pub(crate) fn apply(
         response_bytes_max: range_memory(resources)
             .map_or(usize::MAX, |memory| 2 * memory.bytes())
             .min(api::frame::MESSAGE_BYTES_MAX),
-        deletion_step_keys: std::num::NonZeroUsize::new(DELETION_STEP_KEYS),
+        deletion_step_keys: std::num::NonZeroUsize::new(knobs::DELETION_STEP_KEYS.get()),
         lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
         lease_checkpoint_persist: config.feature_gates.lease_checkpoint_persist,
         attributes: cluster::Attributes {

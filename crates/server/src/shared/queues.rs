@@ -8,15 +8,9 @@
 /// and the disk thread waits.
 pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
 
-/// The approximate number of events that consensus handles before it performs their effects.
-pub(crate) const CONSENSUS_BATCH_MAX: usize = 512;
-
 /// The capacity of the apply queue. When it is full, consensus buffers its inputs. A reactor keeps
 /// a backlog of commands, and then responds with "too many requests".
 pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
-
-/// How many inputs apply takes before it passes its output on.
-pub(crate) const APPLY_BATCH_MAX: usize = 256;
 
 /// The capacity of the watch hub's queue. When it is full, apply buffers its events, and the RPC
 /// layer its requests.

@@ -113,8 +113,11 @@ fn go_mode(mode: u32) -> String {
     std::iter::once('d').chain(special).chain(bits).collect()
 }
 
-/// Logs the whole configuration on one line.
+/// Logs the whole configuration on one line, after the knobs if they are drawn.
 pub(crate) fn configuration(config: &Config, resources: Resources, is_initialized: bool) {
+    if let Some(seed) = knobs::seed() {
+        info!(seed, values = knobs::describe(seed), "drew the knobs of a build for tests");
+    }
     let wal_dir = config.wal_dir.as_deref().unwrap_or_else(|| Path::new(""));
     let (mode, retention) = match config.auto_compaction {
         None => ("periodic", Duration::ZERO),

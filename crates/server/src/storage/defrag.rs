@@ -1,7 +1,6 @@
 //! Defragments the backend: incrementally between commits, and at startup if that frees enough
 //! space.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use backend::{Backend, Committed, Committer, DefragProgress};
@@ -11,7 +10,7 @@ use tracing::info;
 
 use super::step_size::StepSize;
 
-const STEP_BYTES: RangeInclusive<usize> = 128 << 10..=4 << 20;
+const STEP_BYTES_MIN: usize = 128 << 10;
 /// Without a commit for this long, the member counts as idle: steps are as large as they can be,
 /// and have no pauses.
 const IDLE_TIME: Duration = Duration::from_secs(1);
@@ -61,10 +60,11 @@ impl Defragmentation {
             "current-db-size-in-use" = gotext::size(old_db.live_size()),
             "defragmenting"
         );
+        let bytes_max = knobs::DEFRAG_STEP_BYTES_MAX.get();
         Self {
             started_at: now,
             next_step_at: now,
-            step_size: StepSize::new(STEP_BYTES),
+            step_size: StepSize::new(STEP_BYTES_MIN.min(bytes_max)..=bytes_max),
             log_progress_at: now + PROGRESS_INTERVAL,
             size_before: old_db.size(),
             in_use_before: old_db.live_size(),
@@ -83,8 +83,11 @@ impl Defragmentation {
     ) -> Result<Option<Committed>, backend::Error> {
         let started_at = clock.monotonic();
         let recent_commits = commits.filter(|commits| started_at < commits.last_end + IDLE_TIME);
-        let bytes =
-            if recent_commits.is_some() { self.step_size.bytes() } else { *STEP_BYTES.end() };
+        let bytes = if recent_commits.is_some() {
+            self.step_size.bytes()
+        } else {
+            knobs::DEFRAG_STEP_BYTES_MAX.get()
+        };
         let progress = committer.defrag_step(bytes)?;
         let now = clock.monotonic();
         if let Some(commits) = recent_commits {

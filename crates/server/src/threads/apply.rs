@@ -31,7 +31,6 @@ use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::internal_request_durations::InternalRequestDurations;
 use crate::shared::notices::Notices;
-use crate::shared::queues::APPLY_BATCH_MAX;
 use crate::shared::spawn::start_thread;
 use crate::storage::disk_guard::DiskGuard;
 use crate::storage::progress_file::SAVE_INTERVAL;
@@ -49,10 +48,6 @@ const READ_TX_GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the ages of revisions are saved in one `--auto-free-retention`. A crash loses the time
 /// since the last record.
 const SAVES_PER_RETENTION: u32 = 64;
-
-/// With up to this many replies and watch responses, apply runs a reactor inline. With more it only
-/// wakes the reactors.
-const INLINE_MESSAGES_MAX: usize = 4;
 
 /// Where the thread sends its results, besides consensus and the RPC layer.
 pub(crate) struct Outputs {
@@ -128,7 +123,7 @@ impl ApplyStage {
         let mut first_input = None;
         loop {
             let queued = std::iter::from_fn(|| inputs.try_recv().ok());
-            let batch = first_input.into_iter().chain(queued).take(APPLY_BATCH_MAX);
+            let batch = first_input.into_iter().chain(queued).take(knobs::APPLY_BATCH_MAX.get());
             let Some(idle_time) = self.run_iteration(batch, &mut out) else { break };
             first_input = match inputs.recv_timeout(idle_time) {
                 Ok(input) => Some(input),
@@ -380,7 +375,7 @@ impl ApplyStage {
     fn publish_commit_lag(&self) {
         let bytes = self.applier.backend().unwritten_bytes();
         let previous = self.publisher.state.set_unwritten_bytes(bytes);
-        if bytes < previous && previous > backend::BATCH_BYTES_MAX {
+        if bytes < previous && previous > knobs::BACKEND_BATCH_BYTES_MAX.get() {
             self.inboxes.iter().for_each(|inbox| inbox.wake());
         }
     }
@@ -468,7 +463,7 @@ fn reactor_to_run_inline<'a>(
     out: &Output,
     responses: &[Response],
 ) -> Option<&'a Inbox> {
-    if out.replies.len() + responses.len() > INLINE_MESSAGES_MAX {
+    if out.replies.len() + responses.len() > knobs::INLINE_MESSAGES_MAX.get() {
         return None;
     }
     let watch_reactors = responses.iter().map(|response| Token(response.stream).reactor());

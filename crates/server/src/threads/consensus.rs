@@ -46,7 +46,6 @@ use crate::shared::applied_index::AppliedIndex;
 use crate::shared::failpoint::failpoint_async;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
-use crate::shared::queues::CONSENSUS_BATCH_MAX;
 
 /// How long after startup a peer connection can still fast-forward the election ticks, as in etcd.
 const TICK_ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -289,10 +288,13 @@ impl<C: Clock> Consensus<C> {
         // Read before the queue is drained, so that the batch has the membership changes up to this
         // index.
         let index = self.applied.get();
-        batch.extend(std::iter::from_fn(|| self.events.try_recv().ok()).take(CONSENSUS_BATCH_MAX));
+        batch.extend(
+            std::iter::from_fn(|| self.events.try_recv().ok())
+                .take(knobs::CONSENSUS_BATCH_MAX.get()),
+        );
         // Events may be left in the queue after a full batch. The index then waits for the next
         // one.
-        if index > last_applied && batch.len() < CONSENSUS_BATCH_MAX {
+        if index > last_applied && batch.len() < knobs::CONSENSUS_BATCH_MAX.get() {
             lazy::add_applied(batch, index);
         }
     }

@@ -8,9 +8,7 @@
 use std::collections::VecDeque;
 use std::sync::mpsc;
 
-use super::CHUNK_BYTES;
-
-/// Cuts a stream into blocks that end at multiples of [`CHUNK_BYTES`] in the file.
+/// Cuts a stream into blocks that end at multiples of [`knobs::SNAPSHOT_CHUNK_BYTES`] in the file.
 pub(super) struct Blocks {
     /// The bytes after the last full block.
     partial: Vec<u8>,
@@ -25,7 +23,8 @@ impl Blocks {
     /// For a stream that begins at `offset` in the file. The sender takes back written blocks.
     pub(super) fn new(offset: u64) -> (Self, mpsc::Sender<Vec<u8>>) {
         let (written, spare) = mpsc::channel();
-        let room = CHUNK_BYTES - (offset % CHUNK_BYTES as u64) as usize;
+        let block_bytes = knobs::SNAPSHOT_CHUNK_BYTES.get();
+        let room = block_bytes - (offset % block_bytes as u64) as usize;
         (Self { partial: Vec::new(), room, full: VecDeque::new(), spare }, written)
     }
 
@@ -34,7 +33,7 @@ impl Blocks {
             if self.partial.is_empty() {
                 self.partial = self.spare.try_recv().unwrap_or_default();
                 self.partial.clear();
-                self.partial.reserve_exact(CHUNK_BYTES);
+                self.partial.reserve_exact(knobs::SNAPSHOT_CHUNK_BYTES.get());
             }
             let (head, rest) = bytes.split_at(bytes.len().min(self.room));
             self.partial.extend_from_slice(head);
@@ -42,7 +41,7 @@ impl Blocks {
             bytes = rest;
             if self.room == 0 {
                 self.full.push_back(std::mem::take(&mut self.partial));
-                self.room = CHUNK_BYTES;
+                self.room = knobs::SNAPSHOT_CHUNK_BYTES.get();
             }
         }
     }
@@ -60,7 +59,9 @@ impl Blocks {
 
 #[cfg(test)]
 mod tests {
-    use super::{Blocks, CHUNK_BYTES};
+    use super::Blocks;
+
+    const CHUNK_BYTES: usize = knobs::SNAPSHOT_CHUNK_BYTES.production();
 
     #[test]
     fn any_chunks_become_aligned_blocks_with_the_same_bytes() {

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::progress::Progress;
 use super::resume::{self, Transfer};
-use super::{CHUNK_BYTES, CHUNKS_MAX, InFlight, PATH, index_of};
+use super::{CHUNKS_MAX, InFlight, PATH, index_of};
 use crate::body::OutBody;
 use crate::client::ClientConnection;
 use crate::codec::MessageEncoder;
@@ -79,7 +79,7 @@ impl OutgoingSnapshot {
     }
 
     fn read_chunk(&mut self, offset: u64, mut chunk: BytesMut) -> io::Result<Bytes> {
-        chunk.resize(CHUNK_BYTES, 0);
+        chunk.resize(knobs::SNAPSHOT_CHUNK_BYTES.get(), 0);
         loop {
             let read = self.db.read_at(&mut chunk, offset);
             if !read.as_ref().is_err_and(|err| err.kind() == io::ErrorKind::Interrupted) {

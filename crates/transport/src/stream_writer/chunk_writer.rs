@@ -10,14 +10,14 @@ use raft::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use super::{CHUNK_BYTES, StreamType};
+use super::StreamType;
 use crate::codec::{AppendEncoder, MessageEncoder, link_heartbeat};
 use crate::io::WriteTimeoutIo;
 
 /// The space reserved for the chunk-size line: 16 hexadecimal digits and CRLF.
 const SIZE_LINE_BYTES: usize = 18;
 /// A buffer that has grown beyond this size is freed when it is written.
-const RETAINED_BYTES_MAX: usize = 4 * CHUNK_BYTES;
+const RETAINED_BYTES_MAX: usize = 4 * knobs::PEER_STREAM_CHUNK_BYTES.production();
 
 #[derive(Debug)]
 enum Encoder {
@@ -224,9 +224,9 @@ mod tests {
             assert!(chunk_writer.is_idle());
             chunk_writer.buffer.capacity()
         };
-        let kept = capacity_after(CHUNK_BYTES);
-        assert!(kept > CHUNK_BYTES);
+        let kept = capacity_after(knobs::PEER_STREAM_CHUNK_BYTES.get());
+        assert!(kept > knobs::PEER_STREAM_CHUNK_BYTES.get());
         assert_eq!(capacity_after(10), kept);
-        assert_eq!(capacity_after(10 * CHUNK_BYTES), 0);
+        assert_eq!(capacity_after(10 * knobs::PEER_STREAM_CHUNK_BYTES.get()), 0);
     }
 }

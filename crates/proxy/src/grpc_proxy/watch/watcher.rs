@@ -14,8 +14,6 @@ use super::buffer::Event;
 use super::ranges::Subscription;
 use crate::grpc_proxy::call::{Call, encode};
 
-/// The size up to which several revisions go into one response.
-const RESPONSE_BYTES: usize = 16 << 10;
 /// The maximum bytes of events in a fragment: a member's default limit for requests.
 const FRAGMENT_BYTES: usize = 3 << 19;
 /// The interval of progress notifications if the member sends none, because it has events that the
@@ -145,7 +143,9 @@ impl Watcher {
         for revision_events in events.chunk_by(|a, b| a.revision == b.revision) {
             bytes +=
                 revision_events.iter().map(|event| event.bytes(self.prev_kv).len()).sum::<usize>();
-            if revision_events[0].revision >= limit || count > 0 && bytes > RESPONSE_BYTES {
+            if revision_events[0].revision >= limit
+                || count > 0 && bytes > knobs::PROXY_WATCH_RESPONSE_BYTES.get()
+            {
                 break;
             }
             count += revision_events.len();

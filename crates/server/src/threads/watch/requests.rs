@@ -12,11 +12,6 @@ use rpc::{WatchInput, WatchQueue};
 use super::stage::WatchStage;
 use super::sync::{AtomicU64, Mutex, MutexGuard, SyncSender};
 
-/// A reactor handles at most this many commands inline.
-pub(super) const INLINE_COMMANDS_MAX: usize = 32;
-/// With more watchers than this, a command that visits all those of a stream is left to the thread.
-pub(super) const VISITED_WATCHERS_MAX: usize = 256;
-
 /// Passes the reactors' commands to the hub, in order: inline if that is cheap, and otherwise
 /// through the queue of its thread. Waking that thread, and then the reactor for the response,
 /// costs more than creating a watcher.
@@ -89,11 +84,11 @@ fn is_cheap_enough(stage: &WatchStage, commands: &[Command]) -> bool {
     let is_cheap = |command: &Command| match command {
         Command::Create(_) | Command::Cancel { .. } | Command::Ack { .. } => true,
         Command::Progress { .. } | Command::Close { .. } => {
-            stage.hub.stats().watchers <= VISITED_WATCHERS_MAX
+            stage.hub.stats().watchers <= knobs::VISITED_WATCHERS_MAX.get()
         }
     };
     // An update of the users visits all watchers.
-    commands.len() <= INLINE_COMMANDS_MAX
+    commands.len() <= knobs::INLINE_COMMANDS_MAX.get()
         && !stage.hub.needs_users()
         && commands.iter().all(is_cheap)
 }

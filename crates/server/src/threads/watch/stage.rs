@@ -15,17 +15,15 @@ use super::sync::{AtomicBool, Mutex, Receiver};
 use crate::shared::failpoint::failpoint;
 use crate::shared::inboxes::deliver_all;
 
-/// How many inputs the hub takes before its responses are passed on.
-const BATCH_MAX: usize = 64;
-
 /// Runs the thread until all senders of its queue are gone.
 pub(super) fn run(inputs: &Receiver<WatchInput>, stage: &Mutex<WatchStage>) {
     stage.lock().load_auth_state();
     let mut first_input = None;
     loop {
         let queued = std::iter::from_fn(|| inputs.try_recv().ok());
-        let idle_time =
-            stage.lock().run_iteration(first_input.into_iter().chain(queued).take(BATCH_MAX));
+        let idle_time = stage.lock().run_iteration(
+            first_input.into_iter().chain(queued).take(knobs::WATCH_HUB_BATCH_MAX.get()),
+        );
         first_input = match inputs.recv_timeout(idle_time) {
             Ok(input) => Some(input),
             Err(RecvTimeoutError::Timeout) => None,

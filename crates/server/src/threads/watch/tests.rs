@@ -9,9 +9,7 @@ use mvcc::{Event, EventBatch, EventKind};
 use platform::{MemDisk, OsClock};
 use rpc::{State, WatchInput, WatchQueue as _};
 
-use super::requests::{INLINE_COMMANDS_MAX, VISITED_WATCHERS_MAX};
 use super::unsent_events::UnsentEvents;
-use super::watchers::NOTIFICATIONS_MAX;
 use super::*;
 use crate::shared::queues::UNSENT_EVENT_BYTES_MAX;
 use crate::threads::test_state;
@@ -55,7 +53,11 @@ fn events_never_overtake_those_in_the_queue() {
     stage.lock().run_iteration([received].into_iter().chain(inputs.try_iter()));
     assert_eq!(notify(&mut watchers, 5, 1), Some(vec![5]));
 
-    assert_eq!(notify(&mut watchers, 6, NOTIFICATIONS_MAX + 1), None, "too long for apply");
+    assert_eq!(
+        notify(&mut watchers, 6, knobs::NOTIFICATIONS_MAX.get() + 1),
+        None,
+        "too long for apply"
+    );
     assert_eq!(notify(&mut watchers, 7, 1), None);
 }
 
@@ -144,7 +146,10 @@ fn slow_commands_are_left_to_the_thread() {
     let (_watchers, stage, _) = watched(false);
     let (requests, inputs) = requests(&stage);
     let close = WatchInput::Commands(vec![Command::Close { stream: 0 }]);
-    for input in [creations(VISITED_WATCHERS_MAX.max(INLINE_COMMANDS_MAX + 1)), close] {
+    for input in [
+        creations(knobs::VISITED_WATCHERS_MAX.get().max(knobs::INLINE_COMMANDS_MAX.get() + 1)),
+        close,
+    ] {
         let before = watcher_count(&stage);
         requests.try_send(input).expect("there is room");
         assert_eq!(watcher_count(&stage), before);

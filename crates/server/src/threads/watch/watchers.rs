@@ -13,10 +13,6 @@ use super::stage::WatchStage;
 use super::sync::{AtomicBool, Mutex, MutexGuard, SyncSender};
 use super::unsent_events::UnsentEvents;
 
-/// Apply notifies the hub inline if the number of events times the number of watchers is at most
-/// this. The product bounds the number of responses.
-pub(super) const NOTIFICATIONS_MAX: usize = 4096;
-
 /// Passes apply's events to the hub, in order: inline if that is cheap, and otherwise through the
 /// queue of its thread.
 pub(crate) struct Watchers {
@@ -99,7 +95,7 @@ fn is_cheap_enough(stage: &WatchStage, batches: &[Arc<EventBatch>]) -> bool {
         return false;
     }
     let events: usize = batches.iter().map(|batch| batch.events.len()).sum();
-    events.saturating_mul(stage.hub.stats().watchers.max(1)) <= NOTIFICATIONS_MAX
+    events.saturating_mul(stage.hub.stats().watchers.max(1)) <= knobs::NOTIFICATIONS_MAX.get()
 }
 
 impl Notified<'_> {

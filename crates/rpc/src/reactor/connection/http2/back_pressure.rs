@@ -24,10 +24,6 @@ const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
 /// new requests are queued, so that a client that stops reading cannot exhaust memory.
 pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
-/// The maximum number of jobs per connection on worker threads. Their responses count against
-/// [`RESPONSE_BYTES_MAX`] only when they are complete, and other connections need workers, too.
-const RUNNING_JOBS_MAX: usize = 4;
-
 /// The stream ID under which an incomplete header block is counted as an incomplete request; no
 /// stream has it.
 const HEADER_BLOCK_STREAM: StreamId = StreamId(0);
@@ -178,7 +174,7 @@ impl Http2 {
         // The call is among the running ones if its speculative read has just ended.
         self.running_jobs.retain(|running| *running != stream && self.calls.contains_key(running));
         if self.queued_jobs.is_empty()
-            && self.running_jobs.len() < RUNNING_JOBS_MAX
+            && self.running_jobs.len() < knobs::RUNNING_JOBS_MAX.get()
             && !self.is_full(Account::Bulk, reactor)
         {
             self.running_jobs.push(stream);
@@ -196,7 +192,7 @@ impl Http2 {
     /// reads if there is capacity only for small ones.
     pub(super) fn start_queued_jobs(&mut self, reactor: &mut ReactorState) {
         self.running_jobs.retain(|stream| self.calls.contains_key(stream));
-        while self.running_jobs.len() < RUNNING_JOBS_MAX {
+        while self.running_jobs.len() < knobs::RUNNING_JOBS_MAX.get() {
             let (oldest, start): (_, fn(Job)) = match self.capacity(reactor) {
                 ResponseCapacity::All => (self.queued_jobs.first(), Job::start),
                 ResponseCapacity::Small => (self.maybe_small_jobs.first(), Job::start_speculative),

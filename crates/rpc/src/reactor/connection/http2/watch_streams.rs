@@ -10,10 +10,6 @@ use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 use crate::service::{CallState, CallStream, watch};
 
-/// Watch responses of a stream are gathered up to this many bytes and handed to the connection
-/// together, which gives each its own DATA frames.
-const BATCH_BYTES_MAX: usize = 15 << 10;
-
 impl Http2 {
     /// Sends the watch hub's responses after those already queued, and queues any that the client
     /// has no capacity for.
@@ -114,7 +110,12 @@ impl Http2 {
     /// A response that is compressed, or has long key-value pairs, ends the batch.
     fn add_to_batch(&mut self, stream: StreamId, compresses: bool, reactor: &mut ReactorState) {
         reactor.observer.on_sent(Rpc::Watch, &reactor.frame, None);
-        if compresses || reactor.frame.small().is_none_or(|batch| batch.len() >= BATCH_BYTES_MAX) {
+        if compresses
+            || reactor
+                .frame
+                .small()
+                .is_none_or(|batch| batch.len() >= knobs::WATCH_FRAME_BYTES_MAX.get())
+        {
             self.send_frame(stream, reactor);
             reactor.frame.clear();
         }
