@@ -14,6 +14,8 @@ cd "$folder"
 patience=120
 declare -A pids
 cluster=
+scheme=http
+curl_options=()
 
 clean_up() {
     local job
@@ -57,6 +59,12 @@ equal() {
     [[ $1 == "$2" ]] || fail "expected '$2', but got '$1'"
 }
 
+# rejects TEXT COMMAND...: the command must fail, and its output must contain the text.
+rejects() {
+    if said=$("${@:2}" 2>&1); then fail "${*:2} has ended with 0: ${said:0:1000}"; fi
+    [[ $said == *"$1"* ]] || fail "expected '$1' from ${*:2}, but got: ${said:0:1000}"
+}
+
 # eventually COMMAND...: repeats the command until it succeeds.
 eventually() {
     local end=$((SECONDS + patience))
@@ -68,12 +76,20 @@ eventually() {
 
 # Clients.
 
-client_url() { echo "http://127.0.0.1:$(($1 + 1))379"; }
-peer_url() { echo "http://127.0.0.1:$(($1 + 1))380"; }
+client_url() { echo "$scheme://127.0.0.1:$(($1 + 1))379"; }
+peer_url() { echo "$scheme://127.0.0.1:$(($1 + 1))380"; }
+metrics_url() { echo "http://127.0.0.1:$(($1 + 1))381"; }
 
-# ctl N ARGUMENT...: runs etcd's etcdctl against a member.
+# client_urls N,M,...: prints the client URLs of these members, with commas between them.
+client_urls() {
+    local number urls=
+    for number in ${1//,/ }; do urls+=${urls:+,}$(client_url "$number"); done
+    echo "$urls"
+}
+
+# ctl N ARGUMENT...: runs etcd's etcdctl against a member, or against several, such as 1,2.
 ctl() {
-    "$official/etcdctl" --endpoints "$(client_url "$1")" --dial-timeout 30s --command-timeout 60s "${@:2}"
+    "$official/etcdctl" --endpoints "$(client_urls "$1")" --dial-timeout 30s --command-timeout 60s "${@:2}"
 }
 
 # value N KEY
@@ -85,7 +101,7 @@ field() {
 }
 
 # page N PATH [OPTION...]: prints a page of a member's client port. The options are curl's.
-page() { curl --silent --max-time 60 "${@:3}" "$(client_url "$1")$2"; }
+page() { curl --silent --max-time 60 "${curl_options[@]}" "${@:3}" "$(client_url "$1")$2"; }
 
 # post N PATH JSON [OPTION...]: calls the JSON gateway.
 post() { page "$1" "/v3/$2" --data "$3" "${@:4}"; }
@@ -93,10 +109,13 @@ post() { page "$1" "/v3/$2" --data "$3" "${@:4}"; }
 # status URL: prints the HTTP status of a page, or 000 if there is no answer.
 status() { curl --silent --max-time 60 --output /dev/null --write-out '%{http_code}' "$1" || true; }
 
-# our_ctl N ARGUMENT...: runs the etcdctl beside the server under test against a member.
+# our_ctl N ARGUMENT...: runs the etcdctl beside the server under test against a member, or against several.
 our_ctl() {
-    "$(dirname "$etcd")/etcdctl" --endpoints "$(client_url "$1")" --dial-timeout 30s --command-timeout 60s "${@:2}"
+    "$(dirname "$etcd")/etcdctl" --endpoints "$(client_urls "$1")" --dial-timeout 30s --command-timeout 60s "${@:2}"
 }
+
+# our_utl ARGUMENT...: runs the etcdutl beside the server under test.
+our_utl() { "$(dirname "$etcd")/etcdutl" "$@"; }
 
 # metric N NAME: prints the sum of a metric's series.
 metric() {
@@ -162,6 +181,32 @@ up() {
     for number; do eventually is_healthy "$number"; done
 }
 
+is_serving() {
+    is_running "$1" || fail "member $1 has ended"
+    says 'is healthy' our_ctl "$1" endpoint health --dial-timeout 2s --command-timeout 5s
+}
+
+# serving N...: waits until these members answer a linearizable read. Unlike `up`, it needs no HTTP on the client port.
+serving() {
+    local number
+    for number; do eventually is_serving "$number"; done
+}
+
+# add_learner N M: adds member M as a learner through member N. A cluster refuses changes just after a member has connected.
+add_learner() { eventually our_ctl "$1" member add "n$2" --learner --peer-urls "$(peer_url "$2")"; }
+
+# promote N M: promotes member M through member N, as soon as it has caught up.
+promote() { eventually our_ctl "$1" member promote "$(member_id "$1" "$2")"; }
+
+is_removed() {
+    our_ctl "$1" member remove "$3" || true
+    ! says "$3" ctl "$2" member list && [[ $said == *started* ]]
+}
+
+# remove_member N M WITNESS: removes member M through member N. A member that removes itself may stop before it responds, so the
+# list of the witness decides.
+remove_member() { eventually is_removed "$1" "$3" "$(member_id "$3" "$2")"; }
+
 # end_with SIGNAL N...: sends the signal to these members, and waits until they have ended.
 end_with() {
     local number
@@ -221,12 +266,28 @@ back_up() {
     stop 1
 }
 
-# make_certificates: makes ca.crt, and peer.crt with peer.key for 127.0.0.1.
-make_certificates() {
-    local new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2)
-    "${new[@]}" -subj /CN=authority -keyout ca.key -out ca.crt
-    "${new[@]}" -subj /CN=peer -keyout peer.key -out peer.crt -CA ca.crt -CAkey ca.key \
+key_type=(-newkey ec -pkeyopt ec_paramgen_curve:P-256)
+
+# issue_certificate NAME [SUBJECT]: makes NAME.crt with NAME.key for 127.0.0.1. By default, NAME is its common name.
+issue_certificate() {
+    openssl req -x509 "${key_type[@]}" -nodes -days 2 -subj "${2:-/CN=$1}" -keyout "$1.key" -out "$1.crt" -CA ca.crt -CAkey ca.key \
         -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1 -addext extendedKeyUsage=serverAuth,clientAuth
+}
+
+# make_certificates: makes ca.crt, and peer.crt with peer.key.
+make_certificates() {
+    openssl req -x509 "${key_type[@]}" -nodes -days 2 -subj /CN=authority -keyout ca.key -out ca.crt
+    issue_certificate peer
+}
+
+# use_tls: gives all URLs TLS, and all clients a certificate. A member needs `tls_flags`, or the same in another form.
+use_tls() {
+    make_certificates
+    scheme=https
+    # shellcheck disable=SC2034 # The cases use it.
+    tls_flags=(--{,peer-}cert-file=peer.crt --{,peer-}key-file=peer.key --{,peer-}trusted-ca-file=ca.crt --{,peer-}client-cert-auth=true)
+    curl_options=(--cacert ca.crt --cert peer.crt --key peer.key)
+    export ETCDCTL_CACERT=ca.crt ETCDCTL_CERT=peer.crt ETCDCTL_KEY=peer.key
 }
 
 # filler BYTES: prints a value of this size.
