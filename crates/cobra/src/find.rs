@@ -141,7 +141,7 @@ fn remove_command_name(args: &[Vec<u8>], at: usize, flags: &[Flag]) -> Vec<Vec<u
 }
 
 /// Finds the subcommand with this name, or the only one whose name begins with it.
-fn child<'p, A: Copy>(node: &'p Node<A>, arg: &[u8]) -> Option<&'p Node<A>> {
+pub(crate) fn child<'p, A: Copy>(node: &'p Node<A>, arg: &[u8]) -> Option<&'p Node<A>> {
     let names = |child: &Node<A>| {
         let name = child.command.name();
         [name, if name == COMPLETE { COMPLETE_NO_DESC } else { name }]

@@ -278,6 +278,18 @@ pub struct Input {
     pub(crate) single_dash: bool,
     /// The arguments that are not flags, in order.
     pub args: Vec<Vec<u8>>,
+    /// The number of arguments before `--`, if the line has that separator.
+    pub separator_at: Option<usize>,
+    pub(crate) detached_values: Vec<DetachedValue>,
+}
+
+/// An argument `true` or `false` that directly follows a switch, as in `--force false`. The parser
+/// turns the switch on, whatever the word is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DetachedValue {
+    arg_index: usize,
+    flag_index: usize,
+    value: bool,
 }
 
 /// Why a command line is rejected, as pflag's error message.
@@ -309,24 +321,62 @@ impl Input {
     /// Parses the words after the command. Flags may be anywhere before `--`.
     pub(crate) fn parse(&mut self, args: &[Vec<u8>]) -> Result<(), FlagError> {
         self.args.clear();
+        self.separator_at = None;
+        self.detached_values.clear();
         let mut args = args.iter();
+        let mut last_switch = None;
         while let Some(arg) = args.next() {
+            let switch_before = last_switch.take();
             match arg.as_slice() {
                 b"--" => {
+                    self.separator_at = Some(self.args.len());
                     self.args.extend(args.cloned());
                     return Ok(());
                 }
-                [b'-', b'-', name @ ..] => self.parse_long(arg, name, &mut args)?,
+                [b'-', b'-', name @ ..] => {
+                    self.parse_long(arg, name, &mut args)?;
+                    last_switch = self.flag_states.iter().position(|FlagState { flag, .. }| {
+                        flag.kind == Kind::Bool && flag.name.as_bytes() == name
+                    });
+                }
                 [b'-', name @ ..] if self.single_dash && name.len() > 1 => {
                     self.parse_long(arg, name, &mut args)?;
                 }
                 [b'-', letters @ ..] if !letters.is_empty() => {
                     self.parse_short(letters, &mut args)?;
                 }
-                _ => self.args.push(arg.clone()),
+                _ => {
+                    let value = arg.eq_ignore_ascii_case(b"true");
+                    if let Some(flag_index) = switch_before
+                        && (value || arg.eq_ignore_ascii_case(b"false"))
+                    {
+                        let arg_index = self.args.len();
+                        self.detached_values.push(DetachedValue { arg_index, flag_index, value });
+                    }
+                    self.args.push(arg.clone());
+                }
             }
         }
         Ok(())
+    }
+
+    /// Removes those arguments after the first `count` whose meaning is evident: an empty word
+    /// means nothing, and `true` or `false` after a switch becomes its value.
+    ///
+    /// DIFF(etcd): its tools ignore these words, so `--force false` forces.
+    pub fn absorb_surplus(&mut self, count: usize) {
+        for surplus in self.detached_values.extract_if(.., |word| word.arg_index >= count) {
+            self.flag_states[surplus.flag_index].value = Value::Bool(surplus.value);
+            self.args[surplus.arg_index].clear();
+        }
+        let surplus = self.args.split_off(count.min(self.args.len()));
+        self.args.extend(surplus.into_iter().filter(|word| !word.is_empty()));
+    }
+
+    /// The switches that are on, although the argument `false` follows them.
+    pub fn switches_before_false(&self) -> impl Iterator<Item = &'static str> {
+        let words = self.detached_values.iter().filter(|word| !word.value);
+        words.map(|word| self.flag_states[word.flag_index].flag.name)
     }
 
     fn parse_long<'w>(

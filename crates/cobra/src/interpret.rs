@@ -85,14 +85,20 @@ impl<A: Copy> Program<A> {
         let action = if input.bool("help") { None } else { command.action };
         let Some(node_action) = action else {
             let stdout = usage::help(self, &resolved.path);
-            if args.is_empty() || input.bool("help") {
+            let names_subcommand = |word: &Vec<u8>| find::child(resolved.last(), word).is_some();
+            let asks_for_work =
+                !input.args.is_empty() || resolved.args.iter().any(names_subcommand);
+            if !asks_for_work || input.bool("help") {
                 return Outcome::Print(Text { stdout, ..Text::default() });
             }
-            // DIFF(etcd): cobra succeeds, also if a flag has taken the command for its value.
+            // DIFF(etcd): cobra succeeds, although a flag has taken the command for its value.
             let reason = format!("\"{}\" needs a subcommand", usage::path_text(&resolved.path));
             let stderr = format!("Error: {reason}\n");
             return Outcome::Print(Text { stdout, stderr, code: 1, error: None });
         };
+        if matches!(command.arguments, Arguments::Exactly(0)) {
+            input.absorb_surplus(0);
+        }
         if let Err(reason) = check_args(command, &resolved.path, &input.args) {
             return reject(&reason);
         }
@@ -116,18 +122,15 @@ impl<A: Copy> Program<A> {
 
     fn help_topic(&self, root: &Node<A>, args: &[Vec<u8>]) -> Text {
         match find::find(root, args) {
-            Ok(resolved) if find::unknown_subcommand(&resolved).is_none() => {
-                Text { stdout: usage::help(self, &resolved.path), ..Text::default() }
-            }
-            // DIFF(etcd): cobra succeeds.
-            _ => {
+            Ok(resolved) => Text { stdout: usage::help(self, &resolved.path), ..Text::default() },
+            Err(_) => {
                 let topics: Vec<String> = args
                     .iter()
                     .map(|word| format!("`{}`", String::from_utf8_lossy(word)))
                     .collect();
                 let usage = usage::usage(self, &[root]);
                 let stderr = format!("Unknown help topic [{}]\n{usage}", topics.join(" "));
-                Text { stderr, code: 1, ..Text::default() }
+                Text { stderr, ..Text::default() }
             }
         }
     }

@@ -143,6 +143,9 @@ fn help_has_groups_flags_and_a_footer() {
             "1 !Error: unknown command \"nope\" for \"tool member\"; `tool member --help` lists the commands|Run 'tool member --help' for usage.|",
         ),
         ("help member", member),
+        ("help member nope", member),
+        ("member", member),
+        ("member --cluster", member),
         ("member -h", member),
         ("member -h list", member),
         ("member list -h", list),
@@ -150,14 +153,10 @@ fn help_has_groups_flags_and_a_footer() {
     ] {
         assert_eq!(output_of(line), expected, "{line}");
     }
-    for (line, start) in [
-        ("help nope", "1 !Unknown help topic [`nope`]|Usage:|  tool [command]"),
-        ("help member nope", "1 !Unknown help topic [`member` `nope`]|Usage:|"),
-    ] {
-        assert!(output_of(line).starts_with(start), "{line}");
-    }
+    let unknown_topic = "0 !Unknown help topic [`nope`]|Usage:|  tool [command]";
+    assert!(output_of("help nope").starts_with(unknown_topic));
     let incomplete = format!("1{}Error: \"tool member\" needs a subcommand|", &member[1..]);
-    assert_eq!(output_of("member"), incomplete);
+    assert_eq!(output_of("member -- list"), incomplete);
 }
 
 #[test]

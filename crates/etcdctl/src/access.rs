@@ -60,7 +60,39 @@ impl SecurityConfig {
                 }
             }
         }
-        Ok(Self { tls: tls(input, target), credentials: credentials(input, target)? })
+        let mut access = Self { tls: tls(input, target), credentials: credentials(input, target)? };
+        access.resolve_half_login(target);
+        Ok(access)
+    }
+
+    /// Drops a login that lacks its name or password, as a template yields it while authentication
+    /// is off.
+    ///
+    /// DIFF(etcd): upstream etcdctl also drops it beside the certificate of another user, and then
+    /// acts with that user's permissions. Here it is sent, and so fails if authentication is on.
+    fn resolve_half_login(&mut self, target: Target) {
+        let Credentials::Password { name, password } = &self.credentials else { return };
+        if !name.is_empty() && !password.is_empty() {
+            return password::check(password);
+        }
+        let part = if name.is_empty() { "user name" } else { "password" };
+        let [user, password] = ["user", "password"].map(|name| target.flag(name));
+        output::stderr(&format!(
+            "Warning: the {part} is empty, so there is no login; give both with --{user} and --{password} or their variables, or neither\n"
+        ));
+        if self.certificate_user().is_none_or(|user| user == *name) {
+            self.credentials = Credentials::Anonymous;
+        }
+    }
+
+    /// Whether the client presents a certificate.
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|options| options.cert.is_some())
+    }
+
+    /// The common name of the client's certificate.
+    fn certificate_user(&self) -> Option<String> {
+        Connector::new(self.tls.as_ref()?, &[]).ok()?.common_name()
     }
 
     /// Reads the flags of `make-mirror`'s destination. They may name the same pipes as those of
@@ -97,7 +129,7 @@ impl SecurityConfig {
         match &self.credentials {
             Credentials::Password { name, .. } => Some(name.clone()),
             Credentials::Token(token) => jwt::unverified_username(token.as_bytes()),
-            Credentials::Anonymous => Connector::new(self.tls.as_ref()?, &[]).ok()?.common_name(),
+            Credentials::Anonymous => self.certificate_user(),
         }
     }
 
@@ -142,21 +174,16 @@ impl SecurityConfig {
     }
 }
 
-/// Rejects `--insecure-transport false` and the like, which turn the flag on and add an argument.
+/// Rejects `--insecure-transport false` and the like, if the command takes `false` for an argument.
+/// The flag is on then.
 ///
 /// DIFF(etcd): upstream etcdctl takes `false` for a key.
-pub(crate) fn reject_detached_values(argv: &[Vec<u8>]) -> Result<(), Exit> {
-    let words: Vec<_> = argv.iter().map(|word| String::from_utf8_lossy(word)).collect();
-    let is_switch = |word: &str| {
-        (word.starts_with("--insecure-") || word == "--dest-insecure-transport")
-            && !word.contains('=')
-    };
-    let mut pairs = words.windows(2).take_while(|pair| pair[0] != "--");
-    match pairs.find(|pair| is_switch(&pair[0]) && pair[1].eq_ignore_ascii_case("false")) {
-        Some([flag, _]) => {
-            Err(Exit::arguments(format!("`{flag} false` turns the flag on; write {flag}=false")))
-        }
-        _ => Ok(()),
+pub(crate) fn reject_detached_values(input: &Input) -> Result<(), Exit> {
+    match input.switches_before_false().find(|flag| flag.contains("insecure-")) {
+        Some(flag) => Err(Exit::arguments(format!(
+            "`--{flag} false` turns the flag on; write --{flag}=false"
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -209,15 +236,6 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     } else {
         (user, terminal::read_password(prompt, |error| Exit::new(ERROR, error))?)
     };
-    // DIFF(etcd): upstream etcdctl then acts without a user, or as that of its certificate.
-    if name.is_empty() || password.is_empty() {
-        let [user, password] = ["user", "password"].map(|name| target.flag(name));
-        let part = if name.is_empty() { "user name" } else { "password" };
-        return Err(Exit::arguments(format!(
-            "the {part} is empty; give both with --{user} and --{password} or their variables, or neither"
-        )));
-    }
-    password::check(&password);
     Ok(Credentials::Password { name, password })
 }
 
@@ -257,6 +275,9 @@ mod tests {
             ("--user=ann:a:b", "ann a:b"),
             ("--user=ann:x --password=y", "ann:x y"),
             ("--user=ann:x --auth-jwt-token=t", "token t"),
+            ("--user=ann:", "nobody"),
+            ("--user=:x", "nobody"),
+            ("--password=y", "nobody"),
             ("--cacert=x", "nobody, TLS"),
             ("--insecure-skip-tls-verify", "nobody, TLS"),
             ("--insecure-transport=false", "nobody, TLS"),
@@ -266,18 +287,6 @@ mod tests {
         ] {
             let line = format!("get k {flags}");
             assert_eq!(access(line.trim(), Target::Primary), expected, "{flags}");
-        }
-    }
-
-    #[test]
-    fn half_a_login_is_rejected() {
-        for (flags, expected) in [
-            ("--user=ann:", "128 the password is empty"),
-            ("--user=:x", "128 the user name is empty"),
-            ("--password=y", "128 the user name is empty"),
-        ] {
-            let result = access(&format!("get k {flags}"), Target::Primary);
-            assert!(result.starts_with(expected), "{flags}: {result}");
         }
     }
 

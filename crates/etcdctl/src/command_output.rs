@@ -54,3 +54,23 @@ pub(crate) enum CommandOutput<'a> {
     UserList(&'a pb::AuthUserListResponse),
     AuthStatus(&'a pb::AuthStatusResponse),
 }
+
+impl CommandOutput<'_> {
+    /// Whether its simple format only says that the command has done its work.
+    pub(crate) fn is_confirmation(&self) -> bool {
+        match self {
+            Self::Put(response) => response.prev_kv.is_none(),
+            Self::Delete(response) => response.prev_kvs.is_empty(),
+            Self::Revoke(..)
+            | Self::KeepAlive(_)
+            | Self::MemberRemove(..)
+            | Self::MemberUpdate(..)
+            | Self::MemberPromote(..)
+            | Self::Health(_)
+            | Self::MoveLeader { .. }
+            | Self::Downgrade(..)
+            | Self::Done(..) => true,
+            _ => false,
+        }
+    }
+}

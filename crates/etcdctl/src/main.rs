@@ -69,7 +69,7 @@ fn main() -> ExitCode {
         Outcome::Run(action, input) => {
             platform::keep_heap_trimmed();
             log::enable_proxy_warnings();
-            let mut session = Session::new(input, argv.clone());
+            let mut session = Session::new(input);
             match action(&mut session) {
                 Ok(()) => output::finish(0),
                 Err(Exit { code, message }) => {

@@ -44,11 +44,10 @@ impl<'a> Row<'a> {
 /// Queries each endpoint in turn. A failure is printed and does not stop the others, so that a
 /// member that is down does not block a change to the rest.
 pub(crate) fn query_each<T: DeserializeOwned>(
-    session: &mut Session,
+    session: &Session,
     debug_endpoint: &DebugEndpoint,
     json_body: Option<&str>,
 ) -> Result<Responses<T>, Exit> {
-    session.configure(&[])?;
     session.own_format()?;
     let mut responses = Vec::new();
     let mut result = Ok(());

@@ -10,10 +10,10 @@ use stdio::prompt::LINE_BYTES_MAX;
 use crate::exit::Exit;
 use crate::{output, tokenizer};
 
-/// Reads a line that has one word.
+/// Reads a line, without the blanks at its ends.
 ///
-/// DIFF(etcd): upstream etcdctl takes the first word of any line for the password.
-pub(crate) fn only_word(input: impl BufRead) -> Result<String, Exit> {
+/// DIFF(etcd): upstream etcdctl takes only its first word for the password.
+pub(crate) fn read_line(input: impl BufRead) -> Result<String, Exit> {
     let mut bytes = Vec::new();
     let length = input
         .take(LINE_BYTES_MAX as u64)
@@ -23,17 +23,15 @@ pub(crate) fn only_word(input: impl BufRead) -> Result<String, Exit> {
         return Err(Exit::arguments("the password is too long; check where it comes from"));
     }
     let line = String::from_utf8_lossy(&bytes);
-    let word = line.trim();
-    check_new(word)?;
-    if word.contains(|c| u8::try_from(c).is_ok_and(tokenizer::is_blank)) {
-        return Err(Exit::arguments(
-            "the password has several words, and --interactive=false reads only one; leave out that flag, and give the line twice",
-        ));
+    let password = line.trim();
+    check_new(password)?;
+    if password.contains(|c| u8::try_from(c).is_ok_and(tokenizer::is_blank)) {
+        warn("has several words, and all of them count");
     }
-    if word != line.trim_ascii() {
+    if password != line.trim_ascii() {
         warn("has an invisible blank at one end, which is left out; remove it from the input");
     }
-    Ok(word.to_owned())
+    Ok(password.to_owned())
 }
 
 /// Rejects a new password in which characters were replaced, because other passwords would match

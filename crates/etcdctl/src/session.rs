@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use client::{Client, Config, ConnectError, EtcdError, ResponseHeader};
-use cobra::Input;
+use cobra::{FlagError, Input, Value};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::access::{self, Credentials, SecurityConfig, Target};
@@ -14,18 +14,19 @@ use crate::command_output::CommandOutput;
 use crate::exit::{BAD_CONNECTION, BAD_FEATURE, ERROR, Exit, to_etcd_error};
 use crate::log::{CLIENT_LOGGER, Peer};
 use crate::printer::{Format, Printer};
-use crate::{discovery, log, output, table};
+use crate::{discovery, log, output};
 
 /// The function that runs a command.
 pub(crate) type Action = fn(&mut Session) -> Result<(), Exit>;
 
 const ENV_PREFIX: &str = "ETCDCTL";
 
+/// What Go's library uses if `--keepalive-timeout` is zero.
+const KEEP_ALIVE_TIMEOUT_FALLBACK: Duration = Duration::from_secs(20);
+
 /// One run of a command.
 pub(crate) struct Session {
     pub(crate) input: Input,
-    /// The whole command line, including the binary's name.
-    pub(crate) argv: Vec<Vec<u8>>,
     pub(crate) printer: Printer,
     endpoints: Vec<String>,
     access: SecurityConfig,
@@ -41,6 +42,7 @@ pub(crate) struct Session {
 pub(crate) struct Connector {
     config: Config,
     credentials: Credentials,
+    /// Zero means no limit.
     auth_timeout: Duration,
     pub(crate) peer: Peer,
 }
@@ -56,7 +58,10 @@ impl Connector {
     /// that authentication is disabled.
     async fn authenticate(self, client: Client, logger: &str) -> client::Result<Client> {
         if let Credentials::Password { name, password } = self.credentials {
-            let timed_client = client.with_timeout(self.auth_timeout);
+            let timed_client = match self.auth_timeout {
+                Duration::ZERO => client.clone(),
+                timeout => client.with_timeout(timeout),
+            };
             let (error, is_fatal) = match timed_client.change_user(name, password).await {
                 Ok(true) => return Ok(client),
                 Ok(false) => (client::Error::from(EtcdError::AuthNotEnabled), false),
@@ -79,11 +84,10 @@ impl Connector {
 }
 
 impl Session {
-    pub(crate) fn new(input: Input, argv: Vec<Vec<u8>>) -> Self {
+    pub(crate) fn new(input: Input) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build();
         Self {
             input,
-            argv,
             printer: Printer { format: Format::Simple, hex: false, values_only: false },
             endpoints: Vec::new(),
             access: SecurityConfig::NONE,
@@ -112,10 +116,8 @@ impl Session {
     /// Reads the environment variables and the global flags, in the same order as upstream etcdctl.
     /// `command_variables` are the variables that the command reads itself.
     pub(crate) fn configure(&mut self, command_variables: &[&str]) -> Result<(), Exit> {
-        access::reject_detached_values(&self.argv)?;
+        access::reject_detached_values(&self.input)?;
         self.read_environment(command_variables)?;
-        // DIFF(etcd): upstream etcdctl accepts negative timeouts and limits.
-        self.input.reject_negative(table::GLOBAL).map_err(Exit::arguments)?;
         if self.input.bool("debug") {
             for (name, value, _) in self.input.inherited() {
                 output::stderr(&format!(
@@ -125,11 +127,17 @@ impl Session {
                 ));
             }
         }
-        let lookup_timeout = self.dial_timeout() + self.timeout();
-        self.endpoints = discovery::endpoints(&self.input, lookup_timeout)?;
+        self.endpoints = discovery::endpoints(&self.input)?;
         self.access = SecurityConfig::read(&self.input, Target::Primary)?;
         self.access.check_endpoints(&self.input, Target::Primary, &self.endpoints)?;
         self.printer = Printer::new(&self.input.text("write-out"), self.input.bool("hex"))?;
+        Ok(())
+    }
+
+    /// Replaces the configured endpoints.
+    pub(crate) fn replace_endpoints(&mut self, endpoints: Vec<String>) -> Result<(), Exit> {
+        self.access.check_endpoints(&self.input, Target::Primary, &endpoints)?;
+        self.endpoints = endpoints;
         Ok(())
     }
 
@@ -145,14 +153,13 @@ impl Session {
             let value = variables
                 .iter()
                 .find(|(variable, value)| !value.is_empty() && *variable == self::variable(name));
+            // DIFF(etcd): most upstream commands use the command timeout before its variable is
+            // read.
             if let Some((_, value)) = value
                 && !changed
+                && let Err(error) = self.input.set_from_environment(name, value)
             {
-                // DIFF(etcd): upstream etcdctl treats invalid values as zero, even for timeouts,
-                // and most commands use the command timeout before ETCDCTL_COMMAND_TIMEOUT is read.
-                self.input.set_from_environment(name, value).map_err(|error| {
-                    Exit::arguments(format!("{}: {error}; correct or unset it", variable(name)))
-                })?;
+                self.replace_invalid_variable(name, &error)?;
             }
         }
         for (name, value) in &variables {
@@ -178,6 +185,28 @@ impl Session {
                 _ => {}
             }
         }
+        Ok(())
+    }
+
+    /// Goes on without the value of a flag's variable. A switch is then off, as in upstream etcdctl,
+    /// so an `insecure-` flag cannot stay on by mistake.
+    ///
+    /// DIFF(etcd): upstream etcdctl is silent, takes zero for a timeout, and goes on even if it
+    /// then asks other members than the variable names.
+    fn replace_invalid_variable(&mut self, flag: &str, error: &FlagError) -> Result<(), Exit> {
+        let problem = format!("{}: {error}", variable(flag));
+        if matches!(flag, "endpoints" | "cluster") {
+            return Err(Exit::arguments(format!("{problem}; correct or unset it")));
+        }
+        let inherited = self.input.inherited();
+        let is_switch = inherited
+            .iter()
+            .any(|(name, value, _)| *name == flag && matches!(value, Value::Bool(_)));
+        if is_switch {
+            self.input.set_from_environment(flag, b"false").map_err(Exit::arguments)?;
+        }
+        let replacement = if is_switch { "false" } else { "the default" };
+        output::stderr(&format!("Warning: {problem}; using {replacement}\n"));
         Ok(())
     }
 
@@ -318,7 +347,11 @@ impl Session {
         // either.
         let keep_alive_interval =
             self.input.duration("keepalive-time").max(Duration::from_secs(10));
-        config = config.keep_alive(keep_alive_interval, self.input.duration("keepalive-timeout"));
+        let keep_alive_timeout = match self.input.duration("keepalive-timeout") {
+            Duration::ZERO => KEEP_ALIVE_TIMEOUT_FALLBACK,
+            timeout => timeout,
+        };
+        config = config.keep_alive(keep_alive_interval, keep_alive_timeout);
         let max_send_bytes = byte_limit(&self.input, "max-request-bytes");
         let max_receive_bytes = byte_limit(&self.input, "max-recv-bytes");
         if let Some(max_receive_bytes) = max_receive_bytes {
@@ -385,7 +418,21 @@ impl Session {
 
     /// Prints a response in the selected format.
     pub(crate) fn print(&self, output: &CommandOutput<'_>) -> Result<(), Exit> {
+        if output.is_confirmation() {
+            return self.confirm(output);
+        }
         output::stdout(&self.printer.print(output)?);
+        Ok(())
+    }
+
+    /// Prints a response that only confirms the command's work. Whoever has chosen a format wants
+    /// to read it, so it is a result then.
+    pub(crate) fn confirm(&self, output: &CommandOutput<'_>) -> Result<(), Exit> {
+        let text = self.printer.print(output)?;
+        match self.is_simple() {
+            true => output::confirmation(text),
+            false => output::stdout(&text),
+        }
         Ok(())
     }
 

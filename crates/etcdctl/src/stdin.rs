@@ -3,9 +3,6 @@
 //! DIFF(etcd): upstream etcdctl reads input of any length, and ignores its encoding.
 
 use std::io::{self, BufRead, BufReader, Read, Stdin};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
-use std::time::Duration;
 
 use encoding_rs::{Encoding, UTF_8};
 
@@ -82,32 +79,17 @@ impl Lines {
         Ok(is_complete.then_some(line))
     }
 
-    /// The input that has arrived after the last line. This does not wait for more.
-    pub(crate) fn unread(&self) -> &[u8] {
-        self.input.buffer()
-    }
-
-    /// Reads the input after the last line, until it ends, exceeds the size of a request, or is
-    /// silent for `timeout`. Also returns whether it has ended.
-    pub(crate) fn rest(self, timeout: Duration) -> (Vec<u8>, bool) {
-        let Self { mut input, send_bytes_max, .. } = self;
-        let (sender, chunks) = mpsc::sync_channel(1);
-        thread::spawn(move || {
-            while let Ok(chunk @ [_, ..]) = input.fill_buf() {
-                let len = chunk.len();
-                if sender.send(chunk.to_vec()).is_err() {
-                    return;
-                }
-                input.consume(len);
-            }
-        });
+    /// The input that has arrived after the last line, up to the size of a request. This does not
+    /// wait for more.
+    pub(crate) fn unread(self) -> Vec<u8> {
+        #[cfg(unix)]
+        let waiting_bytes = rustix::io::ioctl_fionread(self.input.get_ref()).unwrap_or(0);
+        #[cfg(not(unix))]
+        let waiting_bytes = 0;
+        let len = (self.input.buffer().len() as u64).saturating_add(waiting_bytes);
         let mut rest = Vec::new();
-        while rest.len() <= send_bytes_max {
-            match chunks.recv_timeout(timeout) {
-                Ok(chunk) => rest.extend(chunk),
-                Err(error) => return (rest, error == RecvTimeoutError::Disconnected),
-            }
-        }
-        (rest, false)
+        // After an error, the bytes before it are all that has arrived.
+        let _ = self.input.take(len.min(self.send_bytes_max as u64)).read_to_end(&mut rest);
+        rest
     }
 }

@@ -16,7 +16,7 @@ pub(crate) const PROGRAM: Program<Action> = Program {
     )
 };
 
-/// DIFF(etcd): the upstream tool ignores a second directory, or the value in `--force false`.
+/// DIFF(etcd): the upstream tool ignores a second directory.
 const NO_ARGUMENTS: Arguments = Arguments::Exactly(0);
 
 const fn leaf(

@@ -5,17 +5,32 @@
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The first failure of [`stdout`], like the error indicator of a stream in C.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
+/// Whether anything but a [`confirmation`] has been printed.
+static HAS_RESULT: AtomicBool = AtomicBool::new(false);
+
 /// Writes all bytes to standard output, and flushes it. A failure is left to [`finish`], so that it
 /// does not stop a command between two changes of a cluster.
 pub fn stdout(bytes: &[u8]) {
-    let _lock = io::stdout().lock();
-    if let Err(error) = Stdout.write_all(bytes).and_then(|()| Stdout.flush()) {
+    HAS_RESULT.store(true, Ordering::Relaxed);
+    if let Err(error) = write_and_flush(bytes) {
         let _ = FAILURE.set(error);
     }
+}
+
+/// Like [`stdout`], for text that only confirms what the exit code says. Its loss does not fail the
+/// command, so maintenance goes on while the disk of its log is full.
+pub fn confirmation(bytes: impl AsRef<[u8]>) {
+    let _ = write_and_flush(bytes.as_ref());
+}
+
+fn write_and_flush(bytes: &[u8]) -> io::Result<()> {
+    let _lock = io::stdout().lock();
+    Stdout.write_all(bytes).and_then(|()| Stdout.flush())
 }
 
 /// Whether a call of [`stdout`] has failed. A command that prints without end must then stop.
@@ -24,13 +39,15 @@ pub fn has_failed() -> bool {
     FAILURE.get().is_some()
 }
 
-/// Returns the exit code of a program that ends with `code`. If output was lost, as on a full disk,
-/// it prints the cause, and the result is never 0.
+/// Returns the exit code of a program that ends with `code`. If a result was lost, as on a full
+/// disk, it prints the cause, and the exit code is never 0.
 ///
 /// DIFF(etcd): etcd's tools ignore such errors.
 pub fn finish(code: u8) -> ExitCode {
     #[cfg(unix)]
-    if let Err(error) = platform::check_close(&io::stdout()) {
+    if HAS_RESULT.load(Ordering::Relaxed)
+        && let Err(error) = platform::check_close(&io::stdout())
+    {
         let _ = FAILURE.set(error);
     }
     let Some(error) = FAILURE.get() else { return code.into() };
@@ -51,6 +68,7 @@ pub fn line(text: &str) {
 /// Standard output for long results. The caller flushes it, and gets errors such as a full disk.
 #[must_use]
 pub fn buffered() -> impl Write {
+    HAS_RESULT.store(true, Ordering::Relaxed);
     BufWriter::new(Stdout)
 }
 

@@ -11,7 +11,7 @@ pub(crate) fn disarm(session: &mut Session) -> Result<(), Exit> {
     let client = session.timed_client()?;
     let all = AlarmMember::default();
     let response = session.rpc("Maintenance/Alarm", client.alarm_disarm(all))?;
-    session.print(&CommandOutput::Alarm(&response))
+    session.confirm(&CommandOutput::Alarm(&response))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {

@@ -22,7 +22,7 @@ pub(crate) fn enable(session: &mut Session) -> Result<(), Exit> {
             Err(error) => return Err(error.into()),
         }
     }
-    output::line("Authentication Enabled");
+    output::confirmation("Authentication Enabled\n");
     Ok(())
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn disable(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "auth disable command does not accept any arguments")?;
     let client = session.timed_client()?;
     session.rpc("Auth/AuthDisable", client.auth_disable())?;
-    output::line("Authentication Disabled");
+    output::confirmation("Authentication Disabled\n");
     Ok(())
 }
 

@@ -45,7 +45,8 @@ struct Sizes {
 const PERF_SIZES: Sizes = Sizes { key_bytes: 256, value_bytes: 1024 };
 const DATASCALE_SIZES: Sizes = Sizes { key_bytes: 512, value_bytes: 512 };
 
-fn workload_of(session: &Session, loads: [Workload; 4]) -> Result<Workload, Exit> {
+fn workload_of(session: &mut Session, loads: [Workload; 4]) -> Result<Workload, Exit> {
+    session.input.absorb_surplus(0);
     // DIFF(etcd): upstream etcdctl ignores arguments, and passes with the smallest load.
     session.expect_args(0, "check accepts no arguments; choose the workload with --load")?;
     let name = session.input.text("load");

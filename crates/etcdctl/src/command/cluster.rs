@@ -130,6 +130,7 @@ pub(crate) fn promote(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
+    session.input.absorb_surplus(0);
     // In this error, upstream etcdctl prints the flag of `get`, which has its default value here.
     let serializable = is_serializable(&session.input.text("consistency"), "l")?;
     let client = session.timed_client()?;

@@ -17,6 +17,7 @@ pub(crate) fn enable(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn cancel(session: &mut Session) -> Result<(), Exit> {
+    session.input.absorb_surplus(0);
     send_downgrade(session, DowngradeAction::Cancel, "cancel", "")
 }
 

@@ -1,5 +1,6 @@
 //! The `endpoint` and `defrag` commands, which send an RPC to each member separately.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::AlarmType;
@@ -7,6 +8,7 @@ use client::cluster::Member;
 use client::{Client, EtcdError};
 
 use super::cluster;
+use crate::access::Credentials;
 use crate::command_output::{CommandOutput, Health};
 use crate::exit::{ERROR, Exit, to_etcd_error};
 use crate::log;
@@ -15,7 +17,7 @@ use crate::output;
 use crate::progress::with_spinner;
 use crate::session::{Connector, Session};
 
-/// The endpoints of the flag, or with `--cluster` the [`member_urls`]. There is at least one.
+/// The configured endpoints, or with `--cluster` the [`member_urls`]. There is at least one.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     endpoints_and_members(session).map(|(endpoints, _)| endpoints)
 }
@@ -28,13 +30,11 @@ fn endpoints_and_members(session: &Session) -> Result<(Vec<String>, Vec<Member>)
         let client = session.connect(session.endpoints());
         let client = client.map_err(|exit| Exit { code: ERROR, ..exit })?;
         members = cluster::last_known_members(session, &client)?;
-        urls_of(&members, &client)?
-    } else if !session.input.text("discovery-srv").is_empty() {
-        // DIFF(etcd): upstream etcdctl looks up the SRV records, and then uses `--endpoints`
-        // anyway.
-        session.endpoints().to_vec()
+        urls_of(session, &members, &client)?
     } else {
-        session.input.list("endpoints").to_vec()
+        // DIFF(etcd): upstream etcdctl looks up the SRV records, and then uses `--endpoints`
+        // anyway, with any blanks around them.
+        session.endpoints().to_vec()
     };
     if endpoints.is_empty() {
         // DIFF(etcd): upstream etcdctl does nothing, and succeeds.
@@ -43,27 +43,66 @@ fn endpoints_and_members(session: &Session) -> Result<(Vec<String>, Vec<Member>)
     Ok((endpoints, members))
 }
 
-/// Reads the configuration of a command that takes no arguments.
+/// Reads the configuration of a command whose arguments are endpoints. They are added to those of
+/// the flag, since `--endpoints A B` means both. They replace those of the variable or the default.
 ///
 /// DIFF(etcd): upstream etcdctl ignores them, so `--endpoints A B` succeeds without asking B.
-fn configure(session: &mut Session) -> Result<(), Exit> {
+pub(super) fn configure(session: &mut Session) -> Result<(), Exit> {
+    session.input.absorb_surplus(0);
+    let has_flag = session.input.changed("endpoints");
+    let arguments = endpoint_arguments(session)?;
     session.configure(&[])?;
-    let word = gotext::quote(session.arg(0).as_bytes());
-    session.expect_args(
-        0,
-        format!("unexpected argument {word}; list all members in --endpoints, separated by commas"),
-    )
+    if arguments.is_empty() {
+        return Ok(());
+    }
+    let of_flag = if has_flag { session.endpoints() } else { &[] };
+    let mut destinations = BTreeSet::new();
+    let mut endpoints = [of_flag, &arguments].concat();
+    endpoints.retain(|endpoint| {
+        let address = endpoint.split_once("://").map_or(&**endpoint, |(_, address)| address);
+        let uses_tls = session.access().peer(endpoint).uses_tls;
+        !endpoint.is_empty()
+            && destinations.insert((address.trim_end_matches('/').to_owned(), uses_tls))
+    });
+    session.replace_endpoints(endpoints)
+}
+
+/// The endpoints among the arguments. A plain word, as in `endpoint status health`, is left out.
+/// Any other word may be meant as a host, a directory or a revision, so it is an error.
+fn endpoint_arguments(session: &Session) -> Result<Vec<String>, Exit> {
+    let list = String::from_utf8_lossy(&session.args().join(&b',')).into_owned();
+    let mut endpoints = Vec::new();
+    for word in list.split([',', ' ', '\t', '\n']).filter(|word| !word.is_empty()) {
+        let quoted = gotext::quote(word.as_bytes());
+        if word.contains(':') {
+            endpoints.push(word.to_owned());
+        } else if word.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+            output::stderr(&format!("Warning: ignoring {quoted}, which is not an endpoint\n"));
+        } else {
+            return Err(Exit::arguments(format!(
+                "unexpected argument {quoted}; name each member by its URL, or as host:port"
+            )));
+        }
+    }
+    Ok(endpoints)
 }
 
 /// The client URLs of all members, except those that would downgrade TLS. This needs no quorum.
 pub(crate) fn member_urls(session: &Session, client: &Client) -> Result<Vec<String>, Exit> {
-    urls_of(&cluster::last_known_members(session, client)?, client)
+    urls_of(session, &cluster::last_known_members(session, client)?, client)
 }
 
-fn urls_of(members: &[Member], client: &Client) -> Result<Vec<String>, Exit> {
+fn urls_of(session: &Session, members: &[Member], client: &Client) -> Result<Vec<String>, Exit> {
+    let allows_plaintext = matches!(session.access().credentials, Credentials::Anonymous)
+        && session.input.bool("insecure-transport");
     let mut urls = Vec::new();
     for member in members.iter().filter(|member| !member.client_urls.is_empty()) {
-        let member_urls = client.urls_of(member);
+        let mut member_urls = client.urls_of(member);
+        // Without a login, nothing leaks to a member that has no TLS yet.
+        if member_urls.is_empty() && allows_plaintext {
+            member_urls.clone_from(&member.client_urls);
+            member_urls.retain(|url| url.starts_with("http://"));
+        }
         if member_urls.is_empty() {
             return Err(Exit::new(ERROR, format!("{} {}", member.name, cluster::NO_URL)));
         }
@@ -107,17 +146,14 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
             }
         }
     }
+    // DIFF(etcd): upstream etcdctl leaves such a member out silently.
+    for Member { id, .. } in members.iter().filter(|m| !m.is_learner && m.client_urls.is_empty()) {
+        output::stderr(&format!("Warning: the voter {id:x} has never started\n"));
+    }
     if results.iter().any(|health| !health.error.is_empty()) {
         return Err(Exit::new(ERROR, "unhealthy cluster"));
     }
-    // DIFF(etcd): upstream etcdctl leaves such a member out, and succeeds.
-    match members.iter().find(|member| !member.is_learner && member.client_urls.is_empty()) {
-        Some(Member { id, .. }) => {
-            let text = format!("the voter {id:x} has never started; start it, or remove it");
-            Err(Exit::new(ERROR, format!("unhealthy cluster: {text}")))
-        }
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Checks an endpoint by reading a key, which need not exist: any response shows that the cluster
@@ -212,6 +248,7 @@ pub(crate) fn hashkv(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
+    session.input.absorb_surplus(0);
     if let data_dir @ [_, ..] = session.input.bytes("data-dir") {
         session.expect_args(0, "defrag accepts no arguments; name one directory in --data-dir")?;
         return super::offline::defrag(data_dir);
@@ -225,8 +262,8 @@ pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
         let result = session.rpc_at(CLIENT_LOGGER, &endpoint, "Maintenance/Defragment", call);
         let took = format_elapsed(started_at);
         match result {
-            Ok(_) => output::line(&format!(
-                "Finished defragmenting etcd member[{endpoint}]. took {took}"
+            Ok(_) => output::confirmation(format!(
+                "Finished defragmenting etcd member[{endpoint}]. took {took}\n"
             )),
             Err(error) => {
                 failed = true;

@@ -90,7 +90,8 @@ fn print_range(printer: Printer, mut response: RangeResponse) -> Result<(), Exit
 }
 
 /// DIFF(etcd): upstream etcdctl ignores the words after the second argument.
-fn reject_surplus_words(session: &Session, usage: &str) -> Result<(), Exit> {
+fn reject_surplus_words(session: &mut Session, usage: &str) -> Result<(), Exit> {
+    session.input.absorb_surplus(2);
     match session.args().len() {
         0..=2 => Ok(()),
         count => Err(Exit::arguments(format!(
@@ -364,6 +365,6 @@ pub(crate) fn compact(session: &mut Session) -> Result<(), Exit> {
     let physical = session.input.bool("physical");
     let client = session.timed_client()?;
     session.rpc("KV/Compact", client.compact(revision, physical))?;
-    output::line(&format!("compacted revision {revision}"));
+    output::confirmation(format!("compacted revision {revision}\n"));
     Ok(())
 }

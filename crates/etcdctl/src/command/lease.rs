@@ -39,6 +39,7 @@ pub(crate) fn time_to_live(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
+    session.input.absorb_surplus(0);
     let client = session.client()?;
     let response = session
         .rpc("Lease/LeaseLeases", client.leases())
@@ -61,9 +62,7 @@ pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
         // Whatever ends the keep-alives, the lease is not kept alive any more.
         loop {
             match keep_alives.next().await.unwrap_or(Err(client::Error::KeepAliveHalted)) {
-                Ok(response) => {
-                    output::stdout(&session.printer.print(&CommandOutput::KeepAlive(&response))?)
-                }
+                Ok(response) => session.print(&CommandOutput::KeepAlive(&response))?,
                 Err(reason) => return Ok::<_, Exit>(reason),
             }
         }

@@ -45,6 +45,7 @@ pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
+    session.input.absorb_surplus(4);
     if session.args().len() < 3 {
         return Err(Exit::arguments(
             "role grant command requires role name, permission type, and key [endkey] as its argument",
@@ -68,6 +69,7 @@ pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
 }
 
 pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
+    session.input.absorb_surplus(3);
     if session.args().len() < 2 {
         return Err(Exit::arguments(
             "role revoke-permission command requires role name and key [endkey] as its argument",
@@ -88,25 +90,29 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
 
 /// Returns the key and the end of the range that the arguments and flags specify.
 fn key_range(session: &Session, args: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Exit> {
-    let exclusive_flags_error =
-        || Exit::arguments("--from-key and --prefix flags are mutually exclusive");
     let prefix = session.input.bool("prefix");
     let from_key = session.input.bool("from-key");
+    // A permission cannot have an empty key, and no stored key is below this one.
+    let lowest_key = || b"\0".to_vec();
     let unbounded = || b"\0".to_vec();
-    match (args, prefix, from_key) {
+    let (key, end) = match args {
+        [key] => (key, None),
+        [key, end] if key.is_empty() && end.is_empty() => (key, None),
+        // DIFF(etcd): upstream etcdctl drops the end after an empty key. With a flag, it then
+        // grants all keys.
+        [key, end] => (key, Some(end)),
         // DIFF(etcd): upstream etcdctl ignores further keys.
-        ([_, _, _, ..], ..) => Err(Exit::arguments("name one key and an optional endkey")),
-        ([key, ..], true, true) if key.is_empty() => Err(exclusive_flags_error()),
-        // An empty key means all keys, or without flags only the empty key.
-        ([key, ..], false, false) if key.is_empty() => Ok((unbounded(), Vec::new())),
-        ([key, ..], ..) if key.is_empty() => Ok((unbounded(), unbounded())),
-        ([_], true, true) => Err(exclusive_flags_error()),
-        ([key], true, false) => Ok((key.clone(), client::prefix_end(key).to_vec())),
-        ([key], false, true) => Ok((key.clone(), unbounded())),
-        (_, true, _) => Err(Exit::arguments("unexpected endkey argument with --prefix flag")),
-        (_, _, true) => Err(Exit::arguments("unexpected endkey argument with --from-key flag")),
-        ([key, end], ..) => Ok((key.clone(), end.clone())),
-        ([key], ..) => Ok((key.clone(), Vec::new())),
-        ([], ..) => unreachable!("the caller has checked the number of arguments"),
-    }
+        _ => return Err(Exit::arguments("name one key and an optional endkey")),
+    };
+    let end = match (end, prefix, from_key) {
+        (Some(_), true, _) => Err("unexpected endkey argument with --prefix flag"),
+        (Some(_), _, true) => Err("unexpected endkey argument with --from-key flag"),
+        (Some(end), false, false) => Ok(end.clone()),
+        (None, true, true) => Err("--from-key and --prefix flags are mutually exclusive"),
+        (None, true, false) if !key.is_empty() => Ok(client::prefix_end(key).to_vec()),
+        (None, true, false) | (None, false, true) => Ok(unbounded()),
+        (None, false, false) => Ok(Vec::new()),
+    };
+    let key = if key.is_empty() { lowest_key() } else { key.clone() };
+    Ok((key, end.map_err(Exit::arguments)?))
 }

@@ -70,7 +70,7 @@ struct Replacement {
 }
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
-    session.expect_args(0, "endpoint self-heal command accepts no arguments")?;
+    super::endpoint::configure(session)?;
     let (responses, result) = query_each::<Report>(session, &DEBUG_ENDPOINT, None)?;
     let format = session.printer.format;
     let rows: Vec<Row<'_>> = responses.iter().map(row).collect();

@@ -80,6 +80,7 @@ struct Change {
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "settings list command accepts no arguments")?;
+    session.configure(&[])?;
     let (mut responses, result) = query_each::<Listing>(session, &DEBUG_ENDPOINT, None)?;
     if !session.input.bool("all") {
         responses.iter_mut().for_each(|response| response.body.need_restart.clear());
@@ -93,6 +94,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     if names.is_empty() {
         return Err(Exit::arguments(format!("settings get command needs a NAME; {SEE_LIST}")));
     }
+    session.configure(&[])?;
     let (mut responses, result) = query_each::<Listing>(session, &DEBUG_ENDPOINT, None)?;
     let is_known = |name: &&String| {
         responses.iter().any(|response| response.body.names().any(|other| other == *name))
@@ -123,6 +125,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
 
 pub(crate) fn set(session: &mut Session) -> Result<(), Exit> {
     let body = change_body(session, json!({ "set": assignments(session.args())? }));
+    session.configure(&[])?;
     let (responses, result) = query_each::<Changes>(session, &DEBUG_ENDPOINT, Some(&body))?;
     output::stdout(view::changes(&responses, session.printer.format).as_bytes());
     if responses.iter().any(|response| !response.body.changed.is_empty()) {
@@ -137,6 +140,7 @@ pub(crate) fn set(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn reload(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "settings reload command accepts no arguments")?;
     let body = change_body(session, json!({ "reload": true }));
+    session.configure(&[])?;
     let (responses, result) = query_each::<Changes>(session, &DEBUG_ENDPOINT, Some(&body))?;
     output::stdout(view::changes(&responses, session.printer.format).as_bytes());
     result?;

@@ -1,12 +1,15 @@
 //! The command `snapshot save`.
 
+mod freshness;
+
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use client::{Client, Error, SnapshotProgress};
 use platform::fs;
 use stdio::words::os_str;
 
+use self::freshness::Freshness;
 use super::concurrency::Stop;
 use crate::exit::{ERROR, Exit, INTERRUPTED, to_etcd_error};
 use crate::log;
@@ -50,9 +53,10 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
             bar.set(progress.received_bytes, progress.total_bytes);
         };
         let saving = async {
-            let doubt = find_doubt(&client, session.timeout()).await?;
-            let target = if doubt.is_some() { &unconfirmed_file } else { &file };
-            Ok((client.snapshot_save(target, report_progress).await?, doubt))
+            let freshness = freshness::check(&client, &endpoint, session.timeout()).await?;
+            let is_unconfirmed = matches!(freshness, Freshness::Unconfirmed(_));
+            let target = if is_unconfirmed { &unconfirmed_file } else { &file };
+            Ok((client.snapshot_save(target, report_progress).await?, freshness))
         };
         tokio::select! {
             saved = saving => Some(saved),
@@ -63,7 +67,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     bar.finish();
     // DIFF(etcd): upstream etcdctl exits immediately and leaves the partial file.
     let saved = saved.ok_or_else(|| Exit::new(INTERRUPTED, "interrupted"))?;
-    let (saved, doubt) =
+    let (saved, freshness) =
         saved.map_err(|error| report_failure(&client, error, &part_path, has_started))?;
     let closing = "completed snapshot read; closing";
     log::write(info(NAMED_LOGGER, "v3@v3.7.5/maintenance.go:302", closing));
@@ -74,28 +78,21 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         .text("took", &took)
         .text("etcd-version", &saved.version);
     log::write(record);
-    if let Some(doubt) = doubt {
-        return Err(keep_unconfirmed(&unconfirmed_file, &file, doubt));
+    match freshness {
+        Freshness::Current => {}
+        Freshness::Survivor => output::stderr(
+            "Warning: too many voters are down for a quorum, so the snapshot has only the writes that had reached this member.\n",
+        ),
+        Freshness::Unconfirmed(doubt) => {
+            return Err(keep_unconfirmed(&unconfirmed_file, &file, doubt));
+        }
     }
     log::write(info("", "snapshot/v3_snapshot.go:121", "saved").text("path", &path));
-    output::line(&format!("Snapshot saved at {path}"));
+    output::confirmation(format!("Snapshot saved at {path}\n"));
     if !saved.version.is_empty() {
-        output::line(&format!("Server version {}", saved.version));
+        output::confirmation(format!("Server version {}\n", saved.version));
     }
     Ok(())
-}
-
-/// Makes a linearizable read, after which the member has every write that was acknowledged before.
-/// Returns the error of that read, if any. It fails if the member cannot be reached.
-///
-/// DIFF(etcd): upstream etcdctl takes the snapshot of a member that is cut off for a backup.
-async fn find_doubt(client: &Client, timeout: Duration) -> client::Result<Option<Error>> {
-    // This needs no quorum, and waits for a connection as long as the snapshot would. So the time
-    // that a member takes to start does not count against the read.
-    if let Err(error @ Error::DeadlineExceeded { .. }) = client.member_list_serializable().await {
-        return Err(error);
-    }
-    Ok(client.with_timeout(timeout).get("health").count_only().await.err())
 }
 
 /// Gives a snapshot that may be stale the requested name, unless that would replace a file. Returns

@@ -1,8 +1,5 @@
 //! The command `txn`, which reads conditions and operations line by line.
 
-use std::io::{self, IsTerminal as _};
-use std::time::Duration;
-
 use api::etcdserverpb::RequestOp;
 use client::{Compare, Comparison, Get, Op};
 use cobra::{Command, Outcome, Program};
@@ -73,9 +70,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     while let Some(line) = script.read_line()? {
         txn = txn.otherwise(script.operation(&line)?);
     }
-    // A person who types the transaction waits for its result, and does not end the input.
-    let is_typed = interactive || io::stdin().is_terminal();
-    script.finish((!is_typed).then(|| session.timeout()))?;
+    script.finish()?;
     let response = session.rpc("KV/Txn", txn)?;
     session.print(&CommandOutput::Txn(&response))
 }
@@ -103,24 +98,17 @@ impl Script {
         }
     }
 
-    /// Rejects text after the last section. With a timeout, it waits for the end of the input.
-    fn finish(self, timeout: Option<Duration>) -> Result<(), Exit> {
+    /// Rejects text that has arrived after the last section. The writer may keep the input open
+    /// until it has the result, so this does not wait for more.
+    fn finish(self) -> Result<(), Exit> {
         let first_number = self.lines.number + 1;
-        let (rest, has_ended) = match timeout {
-            Some(timeout) => self.lines.rest(timeout),
-            None => (self.lines.unread().to_vec(), true),
-        };
+        let rest = self.lines.unread();
         let mut lines = rest.split(|&byte| byte == b'\n');
         if let Some(index) = lines.position(|line| !is_comment(tokenizer::trim(line))) {
             return Err(invalid_line(
                 first_number + index,
                 "the third empty line has ended the transaction, but text follows; remove the surplus empty line, or run txn once for each transaction",
             ));
-        }
-        if !has_ended {
-            output::stderr(
-                "Warning: the input has not ended after the transaction; close it, or pass --interactive\n",
-            );
         }
         Ok(())
     }

@@ -30,14 +30,16 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
             }
         }
     };
+    session.configure(&[])?;
     if let Some(password) = &password {
         password::check_new(password)?;
-        if user == "root" {
+        // In a cluster that admits certificates, root needs no password.
+        if user == "root" && !session.access().has_certificate() {
             password::require(password)?;
         }
         password::check(password);
     }
-    let client = session.client()?;
+    let client = session.connect(session.endpoints())?;
     let response = match password {
         Some(password) => session.rpc("Auth/UserAdd", client.user_add(&user, password))?,
         None => session.rpc("Auth/UserAdd", client.user_add_without_password(&user))?,
@@ -45,11 +47,10 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     session.print_done(format!("User {user} created"), response.header)
 }
 
-/// Reads a new password: typed twice, or with `--interactive=false` a line with one word on
-/// standard input.
+/// Reads a new password: typed twice, or with `--interactive=false` a line on standard input.
 fn read_new_password(session: &Session, user: &str) -> Result<String, Exit> {
     if !session.input.bool("interactive") {
-        return password::only_word(io::stdin().lock());
+        return password::read_line(io::stdin().lock());
     }
     let read_password = |prompt: String| {
         let failed = |error| Exit::arguments(format!("failed to ask password: {error}"));

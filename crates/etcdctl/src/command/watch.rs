@@ -60,8 +60,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     if session.input.bool("interactive") {
         return interactive(session, &environment);
     }
-    let arguments = arguments(&session.argv, session.args(), &environment);
-    let arguments = arguments.map_err(Exit::arguments)?;
+    let arguments = arguments(&session.input, &environment).map_err(Exit::arguments)?;
     session.configure(&[KEY_VARIABLE, RANGE_END_VARIABLE])?;
     let client = session.connect(session.endpoints())?;
     let watch = request(&client, &session.input, &arguments.watch).map_err(Exit::arguments)?;
@@ -74,6 +73,10 @@ fn request(client: &Client, input: &Input, arguments: &[Vec<u8>]) -> Result<Watc
     let key = arguments.first().ok_or(BAD_ARGUMENT_COUNT)?;
     let client = client.with_require_leader();
     let mut watch = client.watch(key.clone()).start_revision(input.int("rev"));
+    // DIFF(etcd): upstream etcdctl then watches only the first key.
+    if arguments.len() > 2 {
+        return Err("watch takes one key and an optional range_end; put `--` before a command");
+    }
     if let [_, end] = arguments {
         if input.bool("prefix") {
             return Err("`range_end` and `--prefix` are mutually exclusive");
@@ -104,7 +107,7 @@ async fn print_events(watch: Watch, printer: Printer, exec: &[Vec<u8>]) -> Resul
             Err(error) => return report_cancellation(&error, printer),
         };
         if response.is_progress_notify() {
-            output::line(&format!("progress notify: {}", response.header.revision));
+            output::confirmation(format!("progress notify: {}\n", response.header.revision));
         }
         let watch_output = WatchResponse {
             header: Some(response.header),
@@ -112,9 +115,12 @@ async fn print_events(watch: Watch, printer: Printer, exec: &[Vec<u8>]) -> Resul
             created: response.created,
             ..WatchResponse::default()
         };
-        output::stdout(&printer.print(&CommandOutput::Watch(&watch_output))?);
-        check_output()?;
-        if !exec.is_empty() {
+        let text = printer.print(&CommandOutput::Watch(&watch_output))?;
+        if exec.is_empty() {
+            output::stdout(&text);
+            check_output()?;
+        } else {
+            output::confirmation(text);
             for event in &watch_output.events {
                 execute(exec, response.header.revision, event)?;
             }
@@ -171,47 +177,23 @@ fn execute(exec: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(),
     }
 }
 
-/// Separates the watch's arguments from the command. Only the complete command line still has the
-/// `--`, which is missing in the parsed arguments.
-fn arguments(
-    line: &[Vec<u8>],
-    args: &[Vec<u8>],
-    environment: &Environment,
-) -> Result<Arguments, &'static str> {
-    let start = line.iter().position(|arg| arg == b"watch").map_or(0, |at| at + 1);
-    let raw_args = &line[start..];
-    let separator = raw_args.iter().position(|arg| arg == b"--");
-    let has_key = !environment.key.is_empty();
-    match separator {
-        Some(at) if at + 1 == raw_args.len() => return Err(NO_COMMAND_ERROR),
-        None if raw_args.is_empty() && !has_key => return Err(BAD_ARGUMENT_COUNT),
-        None if !args.is_empty() && has_key => return Err(CONFLICTING_KEY_ERROR),
-        Some(at) if has_key && args.len() > raw_args.len() - at - 1 => {
-            return Err(CONFLICTING_KEY_ERROR);
-        }
-        _ => {}
+/// Separates the watch's arguments from the command.
+///
+/// DIFF(etcd): upstream etcdctl ends them at the last word that equals the command's first word.
+fn arguments(input: &Input, environment: &Environment) -> Result<Arguments, &'static str> {
+    let (keys, exec) = input.args.split_at(input.separator_at.unwrap_or(input.args.len()));
+    if input.separator_at.is_some() && exec.is_empty() {
+        return Err(NO_COMMAND_ERROR);
     }
-    Ok(split_arguments(raw_args, args, environment))
-}
-
-fn split_arguments(raw_args: &[Vec<u8>], args: &[Vec<u8>], environment: &Environment) -> Arguments {
-    let mut watch: Vec<Vec<u8>> = Vec::new();
-    if !environment.key.is_empty() {
-        watch.push(environment.key.clone());
-        if !environment.range_end.is_empty() {
-            watch.push(environment.range_end.clone());
-        }
-    }
-    watch.extend_from_slice(args);
-    let Some(at) = raw_args.iter().position(|arg| arg == b"--") else {
-        return Arguments { watch, exec: Vec::new() };
+    let Environment { key, range_end } = environment;
+    let watch = match (keys.is_empty(), key.is_empty()) {
+        (true, true) if exec.is_empty() => return Err(BAD_ARGUMENT_COUNT),
+        (_, true) => keys.to_vec(),
+        (false, false) => return Err(CONFLICTING_KEY_ERROR),
+        (true, false) if range_end.is_empty() => vec![key.clone()],
+        (true, false) => vec![key.clone(), range_end.clone()],
     };
-    let exec = raw_args[at + 1..].to_vec();
-    // The watch's arguments end where the command begins: at the last word that equals the
-    // command's first word.
-    let first = exec.first().map(Vec::as_slice).unwrap_or_default();
-    watch.truncate(watch.iter().rposition(|arg| arg == first).unwrap_or_default());
-    Arguments { watch, exec }
+    Ok(Arguments { watch, exec: exec.to_vec() })
 }
 
 /// Parses a `watch` line of the interactive mode.
@@ -219,23 +201,10 @@ fn parse_watch_line(
     tokens: &[Vec<u8>],
     environment: &Environment,
 ) -> Result<(Arguments, Input), Exit> {
-    let tokens = &tokens[1..];
-    if tokens.last().is_some_and(|token| token == b"--")
-        && tokens.iter().position(|w| w == b"--") == Some(tokens.len() - 1)
-    {
-        return Err(Exit::arguments(NO_COMMAND_ERROR));
-    }
     let watch = PROGRAM.root.subcommands.iter().find(|command| command.name() == "watch");
     let command = watch.expect("the table has this command");
-    let input = PROGRAM.parse(command, tokens).map_err(Exit::arguments)?;
-    let has_separator = tokens.iter().any(|token| token == b"--");
-    if !has_separator && environment.key.is_empty() && input.args.is_empty() {
-        return Err(Exit::arguments(BAD_ARGUMENT_COUNT));
-    }
-    if !has_separator && !environment.key.is_empty() && !input.args.is_empty() {
-        return Err(Exit::arguments(CONFLICTING_KEY_ERROR));
-    }
-    Ok((split_arguments(tokens, &input.args, environment), input))
+    let input = PROGRAM.parse(command, &tokens[1..]).map_err(Exit::arguments)?;
+    Ok((arguments(&input, environment).map_err(Exit::arguments)?, input))
 }
 
 fn interactive(session: &mut Session, environment: &Environment) -> Result<(), Exit> {
@@ -314,7 +283,9 @@ fn read_lines(mut lines: Lines) -> mpsc::Receiver<Result<Vec<u8>, Exit>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arguments, Environment, arguments};
+    use cobra::Outcome;
+
+    use super::{Arguments, Environment, PROGRAM, arguments};
 
     fn list(text: &str) -> Vec<Vec<u8>> {
         text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
@@ -327,32 +298,28 @@ mod tests {
             range_end: range_end.into(),
         };
         let none = key("", "");
-        for (line, args, environment, expected) in [
-            ("etcdctl watch foo", "foo", &none, Ok(("foo", ""))),
-            ("etcdctl watch foo bar", "foo bar", &none, Ok(("foo bar", ""))),
-            ("etcdctl watch foo --rev 1 -- echo hi", "foo echo hi", &none, Ok(("foo", "echo hi"))),
-            ("etcdctl watch foo --", "foo", &none, Err(super::NO_COMMAND_ERROR)),
-            ("etcdctl watch", "", &none, Err(super::BAD_ARGUMENT_COUNT)),
-            ("etcdctl watch", "", &key("k", ""), Ok(("k", ""))),
-            ("etcdctl watch", "", &key("k", "l"), Ok(("k l", ""))),
-            ("etcdctl watch foo", "foo", &key("k", ""), Err(super::CONFLICTING_KEY_ERROR)),
-            ("etcdctl watch -- echo hi", "echo hi", &key("k", ""), Ok(("k", "echo hi"))),
-            (
-                "etcdctl watch foo -- echo hi",
-                "foo echo hi",
-                &key("k", ""),
-                Err(super::CONFLICTING_KEY_ERROR),
-            ),
-            (
-                "etcdctl watch echo -- echo echo",
-                "echo echo echo",
-                &none,
-                Ok(("echo echo", "echo echo")),
-            ),
+        for (line, environment, expected) in [
+            ("watch foo", &none, Ok(("foo", ""))),
+            ("watch foo bar", &none, Ok(("foo bar", ""))),
+            ("watch foo --rev 1 -- echo hi", &none, Ok(("foo", "echo hi"))),
+            ("watch foo --", &none, Err(super::NO_COMMAND_ERROR)),
+            ("watch", &none, Err(super::BAD_ARGUMENT_COUNT)),
+            ("watch", &key("k", ""), Ok(("k", ""))),
+            ("watch", &key("k", "l"), Ok(("k l", ""))),
+            ("watch foo", &key("k", ""), Err(super::CONFLICTING_KEY_ERROR)),
+            ("watch -- echo hi", &key("k", ""), Ok(("k", "echo hi"))),
+            ("watch foo -- echo hi", &key("k", ""), Err(super::CONFLICTING_KEY_ERROR)),
+            // No word has a meaning because it equals another one.
+            ("watch echo -- echo echo", &none, Ok(("echo", "echo echo"))),
+            ("watch a z -- sh -c x sh", &none, Ok(("a z", "sh -c x sh"))),
+            ("watch -- sh -c x sh", &key("a", "z"), Ok(("a z", "sh -c x sh"))),
+            ("wat a -- echo watch -- b", &none, Ok(("a", "echo watch -- b"))),
+            ("watch --password -- a z", &none, Ok(("a z", ""))),
         ] {
+            let Outcome::Run(_, input) = PROGRAM.interpret(&list(line)) else { panic!("{line}") };
             let expected =
                 expected.map(|(watch, run)| Arguments { watch: list(watch), exec: list(run) });
-            assert_eq!(arguments(&list(line), &list(args), environment), expected, "{line}");
+            assert_eq!(arguments(&input, environment), expected, "{line}");
         }
     }
 }

@@ -53,7 +53,7 @@ fn an_unknown_subcommand_fails_with_a_suggestion() {
         let run = etcdctl(&line.split(' ').collect::<Vec<_>>());
         assert!(run.code == 1 && run.stderr.contains(expected), "{line}: {run:?}");
     }
-    let run = etcdctl(&["member", "-w", "json"]);
+    let run = etcdctl(&["member", "-w", "list"]);
     assert_eq!(run.stderr, "Error: \"etcdctl member\" needs a subcommand\n");
 }
 

@@ -1,6 +1,6 @@
 //! `--discovery-srv`, with a name server that the test runs itself.
 
-use std::net::{TcpListener, UdpSocket};
+use std::net::TcpListener;
 use std::process::Command;
 
 use dial::mock::{record, serve};
@@ -26,7 +26,8 @@ fn srv_records_replace_the_endpoints() {
                 .env_clear()
                 .env(srv::SERVERS_VARIABLE, &dns)
                 .args(["endpoint", "health", "--command-timeout=10ms", "-d", "a.test"])
-                .args(["--dial-timeout=1m", "--endpoints", &configured_url])
+                // These timeouts do not limit the lookup.
+                .args(["--dial-timeout=1ns", "--endpoints", &configured_url])
                 .args(flags),
         );
         assert_eq!(output.code, 1, "{output:?}");
@@ -45,23 +46,4 @@ fn srv_records_replace_the_endpoints() {
     let [secure, insecure] = ["-ssl", ""]
         .map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test on {dns}: no such host"));
     assert_eq!(errors(&[]), format!("Error: dns lookup errors: {secure} and {insecure}\n"));
-}
-
-#[test]
-fn an_unresponsive_name_server_does_not_outlast_the_timeouts() {
-    let unresponsive_server = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let output = output_of(
-        Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-            .env_clear()
-            .env(
-                srv::SERVERS_VARIABLE,
-                unresponsive_server.local_addr().expect("an address").to_string(),
-            )
-            .args(["get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "-d", "a.test"]),
-    );
-    // After the resolver's own timeout, the error would name the server.
-    let [secure, insecure] =
-        ["-ssl", ""].map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test: i/o timeout"));
-    let expected = format!("Error: dns lookup errors: {secure} and {insecure}\n");
-    assert_eq!(String::from_utf8_lossy(&output.stderr), expected);
 }

@@ -3,6 +3,8 @@
 
 use std::process::Command;
 
+use testkit::Scratch;
+use testkit::authority::{Authority, PemFolder, params};
 use testkit::etcd::embedded::{Endpoints as _, TestCluster};
 use testkit::process::{self, Output};
 
@@ -34,9 +36,10 @@ fn a_doubtful_password_is_kept_with_a_warning_that_does_not_show_it() {
     assert_ends(&run("user add bob:s3cret\r", b""), 0, "carriage return");
     assert_ends(&run("user add eve", b"\xef\xbb\xbfs3cret\ns3cret\n"), 128, "byte order mark");
     assert_eq!(run("auth enable", b"").code, 0);
-    assert_ends(&run("--user=ann get a", b"\n"), 128, "is empty");
+    assert_ends(&run("--user=ann get a", b"\n"), 1, "the password is empty");
     for (input, stored, warning) in [
         (&b" s3cret \r\n"[..], &b"s3cret"[..], ""),
+        (b"s3cret and\tmore\n", b"s3cret and\tmore", "several words"),
         (b"\xc2\xa0s3cret\xe3\x80\x80\n", b"s3cret", "invisible blank"),
         (b"s3\xc2\xa0cret\n", b"s3\xc2\xa0cret", "invisible character"),
         (b"\xef\xbb\xbfs3cret\r\n", b"\xef\xbb\xbfs3cret", "byte order mark"),
@@ -60,9 +63,7 @@ fn an_empty_password_locks_nobody_out() {
 fn a_password_is_not_stored_in_part() {
     let long = vec![b'a'; 1 << 16];
     for (input, cause) in [
-        (&b"s3cret and more\n"[..], "several words"),
-        (b"s3cret\tmore\n", "several words"),
-        (b"\xff\xfes\x003\0\r\0\n\0", "not UTF-8"),
+        (&b"\xff\xfes\x003\0\r\0\n\0"[..], "not UTF-8"),
         (b"s3cr\xe9t\n", "not UTF-8"),
         (&long, "too long"),
     ] {
@@ -74,20 +75,65 @@ fn a_password_is_not_stored_in_part() {
 }
 
 #[test]
-fn a_setting_that_would_be_ignored_stops_the_command() {
-    for (variable, value, cause) in [
-        ("ETCDCTL_INSECURE_TRANSPORT", "no", "ETCDCTL_INSECURE_TRANSPORT"),
-        ("ETCDCTL_INSECURE_DISCOVERY", "off", "ETCDCTL_INSECURE_DISCOVERY"),
-        ("ETCDCTL_KEEPALIVE_TIME", "5", "ETCDCTL_KEEPALIVE_TIME"),
-        ("ETCDCTL_KEEPALIVE_TIME", "-5s", "is negative"),
-        ("ETCDCTL_MAX_RECV_BYTES", "-1", "is negative"),
-        ("ETCDCTL_INSECURE_TRANSPORT", "false", "demands TLS"),
-        ("ETCDCTL_USER", "root:", "password is empty"),
+fn an_odd_setting_stops_a_command_only_if_it_would_lose_tls_or_ask_other_members() {
+    let cluster = TestCluster::start(1).expect("a cluster");
+    let endpoint = cluster.endpoint(0);
+    for (variable, value, code, message) in [
+        ("ETCDCTL_INSECURE_TRANSPORT", "no", 128, "demands TLS"),
+        ("ETCDCTL_INSECURE_TRANSPORT", "false", 128, "demands TLS"),
+        ("ETCDCTL_CLUSTER", "yes", 128, "ETCDCTL_CLUSTER"),
+        ("ETCDCTL_INSECURE_DISCOVERY", "off", 0, "using false"),
+        ("ETCDCTL_DEBUG", "no", 0, "using false"),
+        ("ETCDCTL_KEEPALIVE_TIME", "5", 0, "using the default"),
+        ("ETCDCTL_KEEPALIVE_TIME", "-5s", 0, ""),
+        ("ETCDCTL_MAX_RECV_BYTES", "-1", 0, ""),
     ] {
-        assert_ends(&run(NO_MEMBER, &[(variable, value)], "get a", b""), 128, cause);
+        assert_ends(&run(&endpoint, &[(variable, value)], "endpoint status", b""), code, message);
     }
-    let output = run(NO_MEMBER, &[], "get a --insecure-transport false", b"");
-    assert_ends(&output, 128, "write --insecure-transport=false");
+    let run = |line: &str| run(&endpoint, &[], line, b"");
+    assert_ends(&run("get a --insecure-transport false"), 128, "write --insecure-transport=false");
+    assert_ends(&run("member list --insecure-transport false"), 128, "demands TLS");
+    for line in
+        ["member list --insecure-skip-tls-verify false", "put a b --prev-kv true", "put a b "]
+    {
+        assert_ends(&run(line), 0, "");
+    }
+    assert_eq!(run("put a c --prev-kv false").text(), "OK\n");
+    for timeout in ["0", "-1s"] {
+        assert_eq!(run(&format!("get a --user=a:b --dial-timeout={timeout}")).code, 0);
+    }
+}
+
+#[test]
+fn half_a_login_fails_only_where_another_user_would_act() {
+    let scratch = Scratch::new("half-a-login");
+    let folder = PemFolder::create(scratch.path()).expect("a folder");
+    folder.write("root", Authority::new("ca").sign(&params("root", &[]))).expect("files");
+    let certificate =
+        format!("--cert={} --key={}", folder.crt("root").display(), folder.key("root").display());
+    let cluster = TestCluster::start(1).expect("a cluster");
+    let run = |line: &str| run(&cluster.endpoint(0), &[], line, b"");
+    for login in ["--user=root:", "--user=ann:", "--user=:x", "--password=x"] {
+        assert_ends(&run(&format!("get a {login}")), 0, "there is no login");
+        assert_ends(&run(&format!("get a {login} {certificate}")), 0, "there is no login");
+    }
+    assert_ends(&run(&format!("user add root: {certificate}")), 0, "is empty");
+    assert_eq!(run("auth enable").code, 0);
+    assert_eq!(run(&format!("auth status --user=root: {certificate}")).code, 0);
+    for login in ["--user=ann:", "--user=:x", "--password=x"] {
+        let output = run(&format!("auth status {login} {certificate}"));
+        assert_ends(&output, 2, "authentication failed");
+    }
+}
+
+#[test]
+fn a_transaction_does_not_wait_for_the_end_of_its_input() {
+    let cluster = TestCluster::start(1).expect("a cluster");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    command.env_clear().args(["txn", "--command-timeout=24h", "--endpoints", &cluster.endpoint(0)]);
+    // The input stays open until the first line of the result has come.
+    let output = process::run_lines(&mut command, b"\nput k a\n\n\n", testkit::PATIENCE, Some(1));
+    assert!(output.expect("etcdctl runs").text().starts_with("SUCCESS"));
 }
 
 #[test]

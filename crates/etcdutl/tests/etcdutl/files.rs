@@ -496,16 +496,18 @@ fn a_database_whose_wal_is_elsewhere_is_restored_only_with_it() {
 fn a_command_that_leaves_a_part_of_its_job_undone_fails() {
     let test_dir = TestDir::new("undone");
     for (line, reason) in [
-        ("help nope", "Unknown help topic"),
-        ("snapshot", "needs a subcommand"),
         ("--write-out defrag", "needs a subcommand"),
         ("defrag --data-dir data other", "accepts 0 arg(s)"),
-        ("migrate --data-dir data --target-version 3.8 --force false", "accepts 0 arg(s)"),
+        ("migrate --data-dir data --target-version 3.8 --force no", "accepts 0 arg(s)"),
         ("bbolt page backup.db 1 100000", "not all of these pages"),
         ("dump-logs data --entry-type IRRPut,Delete", "unknown entry-type \"Delete\""),
     ] {
         test_dir.fails_with(line, reason);
     }
+    assert!(test_dir.succeeds("snapshot").contains("Usage:"));
+    let migrate = "migrate --data-dir data --target-version 3.8 --force";
+    test_dir.fails_with(&format!("{migrate} false"), "3.8");
+    test_dir.succeeds(&format!("{migrate} true"));
 }
 
 #[test]
