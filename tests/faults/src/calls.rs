@@ -89,6 +89,23 @@ fn is_rejection(error: Error) -> bool {
     )
 }
 
+/// Whether an error finds fault with a request that has none. The clients may use all keys, so only
+/// the state of a member or of their token is a reason to reject their valid requests.
+fn is_unfounded(error: Error, operation: &Operation) -> bool {
+    let is_invalid = matches!(operation, Operation::Invalid { .. });
+    let has_revision = matches!(
+        operation,
+        Operation::Read { at: Some(_), .. } | Operation::List(List { at: 1.., .. })
+    );
+    match error.declared_code() {
+        Code::PermissionDenied => true,
+        Code::InvalidArgument => error != Error::AuthOldRevision,
+        Code::NotFound => !is_invalid,
+        Code::OutOfRange => !is_invalid && !has_revision,
+        _ => false,
+    }
+}
+
 /// Makes a call within `depth` transactions, and waits until it ends.
 pub(super) async fn call(
     channel: &Channel,
@@ -107,6 +124,9 @@ pub(super) async fn call(
         }
         Ok((None, _)) => Outcome::Invalid("an answer without a header".to_owned()),
         Err(failure) => match known_error(&failure) {
+            Some(error) if is_unfounded(error, operation) => {
+                Outcome::Invalid(format!("an error without a cause: {failure}"))
+            }
             Some(error) if is_rejection(error) => Outcome::Rejected(error),
             _ => Outcome::Unknown(failure.to_string()),
         },
@@ -312,5 +332,33 @@ fn deleted(response: &pb::DeleteRangeResponse) -> Result<Reply, String> {
         (0, []) => Ok(Reply::Deleted(None)),
         (1, [before]) => Ok(Reply::Deleted(Some(decode_value(&before.value)?))),
         (count, rows) => Err(format!("{count} deleted, with {} rows", rows.len())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_needs_a_cause_in_the_request_or_in_the_state_of_the_member() {
+        let key = || "k".to_owned();
+        let put = Operation::Put { key: key(), value: 1 };
+        let invalid = Operation::Invalid { key: key(), value: 1 };
+        let read = |at| Operation::Read { keys: Keys::One(key()), at, is_linearizable: true };
+        for (error, operation, expected) in [
+            (Error::PermissionDenied, &put, true),
+            (Error::PermissionDenied, &invalid, true),
+            (Error::RequestTooLarge, &put, true),
+            (Error::LeaseNotFound, &put, true),
+            (Error::Compacted, &read(None), true),
+            (Error::Compacted, &read(Some(2)), false),
+            (Error::LeaseNotFound, &invalid, false),
+            (Error::FutureRev, &invalid, false),
+            (Error::NoSpace, &put, false),
+            (Error::InvalidAuthToken, &put, false),
+            (Error::AuthOldRevision, &put, false),
+        ] {
+            assert_eq!(is_unfounded(error, operation), expected, "{error:?} for {operation:?}");
+        }
     }
 }
