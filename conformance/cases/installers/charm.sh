@@ -3,8 +3,14 @@
 # the other, so some peers have no certificate meanwhile.
 . "$(dirname "$0")/../lib.sh"
 key_type=(-newkey rsa:2048)
-make_certificates
 password=first
+
+# The charm trusts an application's own certificate, and not its authority.
+make_certificates
+issue_certificate app
+make_certificates
+cat ca.crt app.crt >client.pem
+cp ca.crt peer.pem
 
 # charm N ARGUMENT...
 charm() { our_ctl "$@" --user=root --password="$password"; }
@@ -36,7 +42,7 @@ tls-max-version: TLS1.3
 YAML
     for side in client peer; do
         [[ $scheme == http ]] ||
-            echo "$side-transport-security: {cert-file: peer.crt, key-file: peer.key, trusted-ca-file: ca.crt, client-cert-auth: true}"
+            echo "$side-transport-security: {cert-file: peer.crt, key-file: peer.key, trusted-ca-file: $side.pem, client-cert-auth: true}"
     done >>"config$1"
     launch "$1" "$etcd" --config-file "config$1"
 }
@@ -81,7 +87,6 @@ for number in 1 2 3; do
 done
 eventually charm 1 endpoint health --cluster -w=json
 
-issue_certificate app
 ETCDCTL_CERT=app.crt ETCDCTL_KEY=app.key ctl 2 put /app/key value
 charm 1 role delete app
 charm 1 user delete app
