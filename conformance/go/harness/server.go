@@ -100,6 +100,22 @@ func (s *Suite) Prepare(scheme, peers, name string, extra ...string) (*Server, e
 	return server, nil
 }
 
+// StartProxy starts the gRPC proxy of the server under test in front of a member, and waits until it is healthy.
+func (s *Suite) StartProxy(name string, member *Server) (*Server, error) {
+	proxy, err := s.Prepare("http", "http", name)
+	if err != nil {
+		return nil, err
+	}
+	proxy.args = []string{"grpc-proxy", "start", "--listen-addr", proxy.Addr, "--endpoints", member.Addr, "--data-dir", proxy.Dir}
+	if err := proxy.Launch(); err != nil {
+		return nil, err
+	}
+	if err := proxy.Ended(30*time.Second, proxy.Healthy); err != nil {
+		return nil, fmt.Errorf("waiting for health: %w: %s", err, proxy.LogTail())
+	}
+	return proxy, nil
+}
+
 func (s *Server) setArgs() {
 	client, peer := s.Scheme+"://"+s.Addr, s.Peer
 	s.args = append([]string{

@@ -158,6 +158,14 @@ func (s *Suite) Groups(groups ...func(s *Suite)) {
 	all.Wait()
 }
 
+// Passed counts a success outside of any case.
+func (s *Suite) Passed(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.passed++
+	fmt.Printf("ok %s\n", name)
+}
+
 // Failed counts a failure outside of any case.
 func (s *Suite) Failed(name string, why error) {
 	s.mu.Lock()

@@ -10,14 +10,14 @@
 //! directories between the servers, `mixed` makes them members of one cluster, `bad` sends bad
 //! input, and `http2` runs test suites for the protocol. `doctor` plants problems in clusters of
 //! both servers, and `migrate` migrates a cluster of etcd 3.5 to ours and back. `mixed-random`
-//! sends random requests to clusters of both servers, with several releases of etcd. `spellings`
-//! has the decoders of several releases read our entries. In `turns`, Go's bbolt and ours write to
-//! one file in turn, and in `handover` etcd goes on writing to our members' databases. `routes`
-//! checks that no port answers more than etcd's. `backup` restores points in time from the backups
-//! of both, and `backup-s3` uses a real S3 server. `alerts` has Prometheus evaluate etcd's alert
-//! rules, and `traces` sends spans to OpenTelemetry's receiver. `ui` tests the web UI of
-//! `etcdctl ui` in a browser. `runtime` compares socket options, locks, file modes, signals and
-//! limits under strace.
+//! sends random requests to clusters of both servers, with several releases of etcd, and
+//! `random-answers` compares the answers of both to such requests. `spellings` has the decoders of
+//! several releases read our entries. In `turns`, Go's bbolt and ours write to one file in turn,
+//! and in `handover` etcd goes on writing to our members' databases. `routes` checks that no port
+//! answers more than etcd's. `backup` restores points in time from the backups of both, and
+//! `backup-s3` uses a real S3 server. `alerts` has Prometheus evaluate etcd's alert rules, and
+//! `traces` sends spans to OpenTelemetry's receiver. `ui` tests the web UI of `etcdctl ui` in a
+//! browser. `runtime` compares socket options, locks, file modes, signals and limits under strace.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -116,6 +116,7 @@ const GROUPS: [(&str, &[Part]); 4] = [
             ("auth", answers::run),
             ("tls", answers::run),
             ("client", client::run),
+            ("random-answers", mixed_random::compare_answers),
             ("rust", rust::run),
             ("zoo", zoo::run),
             ("patroni", patroni::run),
@@ -264,7 +265,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("all") => options.all = true,
             Long("release") => options.random.releases.push(args.value()?.string()?),
             Long("seed") => options.random.seed = args.value()?.parse()?,
-            Long("requests") => options.random.requests = args.value()?.parse()?,
+            Long("requests") => options.random.requests = Some(args.value()?.parse()?),
             Long("kinds") => options.random.kinds = args.value()?.string()?,
             Long("commits") => options.commits = Some(args.value()?.parse()?),
             Value(name) if is_known(&name) => options.parts.push(name.string()?),

@@ -66,17 +66,26 @@ func (r *run) txnHarmsEtcd(user string, txn *pb.TxnRequest) bool {
 		if r.release.minor == 5 && !isKnown(op.GetRequestRange().GetSortTarget()) {
 			return true
 		}
-		// The check for a put into a deleted range misses a range without an end. The members then panic, or lose the key
-		// in a compaction.
-		deletion := op.GetRequestDeleteRange()
-		isInside := func(other *pb.RequestOp) bool {
-			return other.GetRequestPut() != nil && bytes.Compare(other.GetRequestPut().Key, deletion.Key) >= 0
-		}
-		if bytes.Equal(deletion.GetRangeEnd(), []byte{0}) && slices.ContainsFunc(all, isInside) {
-			return true
-		}
 	}
-	return false
+	return putsIntoOpenDeletion(txn)
+}
+
+// putsIntoOpenDeletion says whether a transaction puts a key into a deleted range without an end. etcd's check misses
+// that. Its members then panic, or lose the key in a compaction.
+func putsIntoOpenDeletion(txn *pb.TxnRequest) bool {
+	all := operations(txn)
+	return slices.ContainsFunc(all, func(op *pb.RequestOp) bool {
+		deletion := op.GetRequestDeleteRange()
+		return bytes.Equal(deletion.GetRangeEnd(), []byte{0}) && putsInto(deletion, all)
+	})
+}
+
+// putsInto says whether one of the operations puts a key of the deletion.
+func putsInto(deletion *pb.DeleteRangeRequest, ops []*pb.RequestOp) bool {
+	return deletion != nil && slices.ContainsFunc(ops, func(op *pb.RequestOp) bool {
+		key, first, end := string(op.GetRequestPut().GetKey()), string(deletion.Key), string(deletion.RangeEnd)
+		return op.GetRequestPut() != nil && (key == first && end == "" || key >= first && (key < end || end == "\x00"))
+	})
 }
 
 func isKnown(value protoreflect.Enum) bool {

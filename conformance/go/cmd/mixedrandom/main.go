@@ -2,6 +2,8 @@
 // members keep the same state. At the end etcd takes over the directories of our members.
 //
 // The seed selects the requests. Their order depends on timing, because the clients run concurrently.
+//
+// With -answers, it instead sends the same requests to a member of etcd and to one of ours, and compares the answers.
 package main
 
 import (
@@ -52,7 +54,16 @@ func main() {
 	requests := flag.Int("requests", 5000, "number of requests")
 	list := flag.String("kinds", "all", "kinds of request beside puts, deletions and transactions, separated by commas: "+
 		"ranges, compactions, leases, users, alarms, lasting-alarms, members, second-learner, spellings, malformed")
+	answers := flag.Bool("answers", false, "compare the answers of separate servers, with -requests in each configuration")
 	suite := harness.FromFlags()
+	// This program and etcd's members have little data, so they would otherwise collect garbage much of the time.
+	debug.SetGCPercent(gcPercent)
+	os.Setenv("GOGC", fmt.Sprint(gcPercent))
+	if *answers {
+		compareAnswers(suite, *etcd, *seed, *requests)
+		suite.Finish()
+		return
+	}
 	chosen, err := parseKinds(*list)
 	var c *cluster
 	if err == nil {
@@ -62,9 +73,6 @@ func main() {
 		fmt.Fprintln(os.Stderr, "mixedrandom:", err)
 		os.Exit(2)
 	}
-	// This program and etcd's members have little data, so they would otherwise collect garbage much of the time.
-	debug.SetGCPercent(gcPercent)
-	os.Setenv("GOGC", fmt.Sprint(gcPercent))
 	r := newRun(c, chosen, *seed, *requests)
 	begun := time.Now()
 	for _, stage := range []struct {

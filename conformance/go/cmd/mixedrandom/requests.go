@@ -35,6 +35,41 @@ var narrowUsers = []struct {
 	{"reader", map[string]authpb.Permission_Type{"a/": authpb.Permission_READ, "b/": authpb.Permission_READ}},
 }
 
+// narrowUserRequests returns the requests that add the narrow users.
+func narrowUserRequests() (requests []proto.Message) {
+	for _, user := range narrowUsers {
+		requests = append(requests,
+			&pb.AuthUserAddRequest{Name: user.name, Password: password},
+			&pb.AuthRoleAddRequest{Name: user.name},
+			&pb.AuthUserGrantRoleRequest{User: user.name, Role: user.name})
+		for prefix, right := range user.rights {
+			permission := &authpb.Permission{PermType: right, Key: []byte(prefix), RangeEnd: prefixEnd(prefix)}
+			requests = append(requests, &pb.AuthRoleGrantPermissionRequest{Name: user.name, Perm: permission})
+		}
+	}
+	return requests
+}
+
+// enablingRequests returns the requests that add root, and enable authentication.
+func enablingRequests() []proto.Message {
+	return []proto.Message{
+		&pb.AuthUserAddRequest{Name: root, Password: password},
+		&pb.AuthUserGrantRoleRequest{User: root, Role: root},
+		&pb.AuthEnableRequest{},
+	}
+}
+
+// shape says how much data there is, and how much of it a request touches.
+type shape struct {
+	// keys is the number of keys under each prefix, and padding the most bytes that a value has beside its number.
+	keys, padding int
+	// One in strayOdds keys is drawn from all prefixes, and five in spanOdds operations have a range of keys.
+	strayOdds, spanOdds int
+}
+
+// crowded makes concurrent requests meet at the same keys.
+var crowded = shape{keys: 10, strayOdds: 6, spanOdds: 40}
+
 func pick[T any](dice *rand.Rand, choices ...T) T { return choices[dice.IntN(len(choices))] }
 
 func prefixEnd(prefix string) []byte { return []byte(strings.TrimSuffix(prefix, "/") + "0") }
@@ -91,13 +126,13 @@ func (g *generator) next() (proto.Message, string) {
 
 func (g *generator) key() []byte {
 	prefix := g.home
-	if g.oneIn(6) {
+	if g.oneIn(g.plan.strayOdds) {
 		prefix = pick(g.Rand, prefixes...)
 	}
 	if g.oneIn(300) {
 		return pick(g.Rand, nil, []byte{0}, []byte(prefix+"\xff"))
 	}
-	key := fmt.Sprint(prefix, g.IntN(10))
+	key := fmt.Sprint(prefix, g.IntN(g.plan.keys))
 	// A transaction that writes a key twice is refused before it reaches the log.
 	if slices.Contains(g.used, key) && !g.oneIn(8) {
 		return g.key()
@@ -109,7 +144,7 @@ func (g *generator) key() []byte {
 // span returns a key, and mostly no end of a range.
 func (g *generator) span() (key, end []byte) {
 	key = g.key()
-	switch g.IntN(40) {
+	switch g.IntN(g.plan.spanOdds) {
 	case 0:
 		return key, []byte{0}
 	case 1, 2:
@@ -123,10 +158,14 @@ func (g *generator) span() (key, end []byte) {
 
 func (g *generator) lease() int64 { return 1 + g.Int64N(leaseIDs) }
 
+func (g *generator) value() []byte {
+	return fmt.Appendf(nil, "#%d%s", g.number, strings.Repeat(".", g.IntN(g.plan.padding+1)))
+}
+
 func (g *generator) put() *pb.PutRequest {
 	put := &pb.PutRequest{Key: g.key(), PrevKv: g.oneIn(4), IgnoreValue: g.oneIn(12), IgnoreLease: g.oneIn(16)}
 	if !put.IgnoreValue || g.oneIn(20) {
-		put.Value = fmt.Appendf(nil, "#%d", g.number)
+		put.Value = g.value()
 	}
 	if g.plan.leases && g.oneIn(4) && (!put.IgnoreLease || g.oneIn(5)) {
 		put.Lease = g.lease()
@@ -149,6 +188,13 @@ func (g *generator) read() *pb.RangeRequest {
 	if g.oneIn(6) {
 		read.SortOrder, read.SortTarget = pb.RangeRequest_SortOrder(g.enum(3)), pb.RangeRequest_SortTarget(g.enum(5))
 		read.MinModRevision = pick(g.Rand, 0, g.revision-20)
+	}
+	if g.oneIn(6) {
+		read.Limit = g.Int64N(int64(g.plan.keys))
+	}
+	if g.oneIn(8) {
+		filter := pick(g.Rand, &read.MinModRevision, &read.MaxModRevision, &read.MinCreateRevision, &read.MaxCreateRevision)
+		*filter = g.revision - g.Int64N(30)
 	}
 	return read
 }

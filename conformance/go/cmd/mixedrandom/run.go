@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
@@ -24,6 +23,7 @@ const (
 // plan says what the clients send in one round.
 type plan struct {
 	kinds
+	shape
 	// Most rounds leave users and roles alone, because each change makes the requests in flight fail.
 	changesAuth, togglesAuth bool
 	// alarmTypes are the alarms that are raised and cleared.
@@ -60,20 +60,9 @@ func (r *run) begin() (err error) {
 	if err := r.found(); err != nil {
 		return err
 	}
-	for _, user := range narrowUsers {
-		requests := []proto.Message{
-			&pb.AuthUserAddRequest{Name: user.name, Password: password},
-			&pb.AuthRoleAddRequest{Name: user.name},
-			&pb.AuthUserGrantRoleRequest{User: user.name, Role: user.name},
-		}
-		for prefix, right := range user.rights {
-			permission := &authpb.Permission{PermType: right, Key: []byte(prefix), RangeEnd: prefixEnd(prefix)}
-			requests = append(requests, &pb.AuthRoleGrantPermissionRequest{Name: user.name, Perm: permission})
-		}
-		for _, request := range requests {
-			if _, err := r.command(r.founders[0], request); err != nil {
-				return err
-			}
+	for _, request := range narrowUserRequests() {
+		if _, err := r.command(r.founders[0], request); err != nil {
+			return err
 		}
 	}
 	r.agreed, err = r.agreement(r.readState)
@@ -143,7 +132,7 @@ func (r *run) oneRound(requests int) error {
 
 // prepareRound draws a plan, chooses the leader and whether authentication is on, and raises a lasting alarm.
 func (r *run) prepareRound() error {
-	p := plan{kinds: r.kinds, changesAuth: r.kinds.users && r.round%4 == 1, togglesAuth: r.dice.IntN(2) == 0, keptFrom: r.agreed.revision}
+	p := plan{kinds: r.kinds, shape: crowded, changesAuth: r.kinds.users && r.round%4 == 1, togglesAuth: r.dice.IntN(2) == 0, keptFrom: r.agreed.revision}
 	if p.alarms && r.round%3 == 0 {
 		both := []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT}
 		p.alarmTypes = [][]pb.AlarmType{both[1:], both, both[:1], both}[r.round/3%4]
@@ -171,11 +160,7 @@ func (r *run) switchAuth(wantsAuth bool) error {
 	requests := []proto.Message{&pb.AuthDisableRequest{}}
 	if wantsAuth {
 		// While authentication was off, a request may have removed root or its role.
-		requests = []proto.Message{
-			&pb.AuthUserAddRequest{Name: root, Password: password},
-			&pb.AuthUserGrantRoleRequest{User: root, Role: root},
-			&pb.AuthEnableRequest{},
-		}
+		requests = enablingRequests()
 	}
 	via := pick(r.dice, r.receivers(root, requests[len(requests)-1])...)
 	for _, request := range requests {
