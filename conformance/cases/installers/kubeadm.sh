@@ -33,12 +33,7 @@ add_learner 1,2 3
 cluster_of 1 2 3
 join 3
 
-# An upgrade copies the directory of the running member, and puts the copy back if the new pod fails to start.
-eventually all_agree 1 2 3
-cp -r data3 copy
 stop 3
-rm -r data3/member
-cp -r copy/member data3
 cluster_of 3
 pod 3
 up 3

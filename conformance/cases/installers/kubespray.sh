@@ -17,6 +17,12 @@ service() {
 # is_sound MEMBERS: the check that chooses the initial state, and that a play waits for.
 is_sound() { our_ctl "$1" endpoint --cluster status && our_ctl "$1" endpoint --cluster health; }
 
+# census MEMBERS: if the health check fails, prints the numbers of lines from which a recovery tells whether there is a quorum.
+census() {
+    our_ctl "$1" endpoint health --dial-timeout 2s --command-timeout 2s >out 2>err ||
+        echo "$(grep -c 'is healthy' out || true) healthy, $(grep -c 'is unhealthy' err || true) unhealthy"
+}
+
 [[ $("$etcd" --version) =~ etcd\ Version:\ [0-9]+\.[0-9]+\.[0-9]+ ]]
 cluster_of 1 2
 service 1 new
@@ -40,18 +46,18 @@ stop 1
 secure_client=false service 1 existing
 up 1 2 3
 
-# Recovery compares the numbers of healthy and unhealthy lines. Runbooks also name the members as arguments.
+# Runbooks also name the members as arguments.
 our_ctl 1 endpoint health "$(client_url 1)" "$(client_url 2)" "$(client_url 3)"
+
+# With a quorum, a recovery removes the broken member.
 crash 3
 up 1 2
-our_ctl 1,2,3 endpoint health --dial-timeout 2s --command-timeout 5s >out 2>err && fail 'a member is down, but the check passes'
-equal "$(grep -c 'is healthy' out) $(grep -c 'is unhealthy' err)" '2 1'
+eventually says '2 healthy, 1 unhealthy' census 1,2,3
 remove_member 1,2,3 3 1
 
 # The quorum is lost. The play ends unless the survivor's snapshot is saved with the exit code 0.
 crash 2
-our_ctl 1,2 endpoint health --dial-timeout 1s --command-timeout 1s >out 2>err && fail 'the quorum is lost, but the check passes'
-equal "$(grep -c 'is healthy' out) $(grep -c 'is unhealthy' err)" '0 2'
+equal "$(census 1,2)" '0 healthy, 2 unhealthy'
 our_ctl 1 snapshot save rescue.db
 stop 1
 rm -r data1 data2
