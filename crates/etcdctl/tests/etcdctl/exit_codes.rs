@@ -106,6 +106,23 @@ fn arguments_name_the_endpoints() {
 }
 
 #[test]
+fn a_member_without_a_tls_url_is_refused_only_if_a_login_would_reach_it() {
+    let port = Port::reserve();
+    let endpoint = format!("https://{}", port.address());
+    let cluster = TestCluster::start_with(1, |config| {
+        config.listen_client_urls.push(cluster::Url::parse(&endpoint).expect("a URL"));
+        config.client_auto_tls = true;
+    });
+    let _cluster = cluster.expect("a cluster");
+    for (flag, code) in [("--hex", 0), ("--user=a:b", 1), ("--insecure-transport=false", 1)] {
+        let line = format!("endpoint status --cluster --insecure-skip-tls-verify {flag}");
+        let run = at(&[&endpoint], &format!("{line} --dial-timeout=60s"));
+        assert_eq!(run.code, code, "{run:?}");
+        assert_eq!(run.stderr.contains("advertises no client URL"), code == 1, "{run:?}");
+    }
+}
+
+#[test]
 fn a_line_that_names_no_work_prints_the_help() {
     for line in ["help nope", "help lease nope", "snapshot", "member -w json", "--debug"] {
         let run = at(&[&down()], line);

@@ -1,7 +1,7 @@
 //! The file that `--output` names.
 //!
 //! DIFF(etcd): bbolt's tool leaves the file after a failure, lets everyone read the result of a
-//! surgery, and compacts into a file that exists.
+//! surgery, and compacts into a file that has data.
 
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ impl<'a> OutputFile<'a> {
     pub(super) fn create(input: &'a Input) -> Result<Self> {
         let path =
             path_flag(input, "output").ok_or_else(|| Failure::new("output file required"))?;
-        expect_absent(path)?;
+        expect_no_data(path)?;
         let source = super::source(input)?;
         let permissions =
             fs::metadata(source).map_err(Failure::disk("stat", source))?.permissions();
@@ -81,7 +81,7 @@ impl<'a> OutputFile<'a> {
         self.file
             .set_permissions(self.permissions.clone())
             .map_err(Failure::disk("chmod", &self.partial_path))?;
-        expect_absent(self.path)?;
+        expect_no_data(self.path)?;
         fs::rename(&self.partial_path, self.path)
             .map_err(Failure::disk("rename", &self.partial_path))
     }
@@ -104,10 +104,16 @@ impl Drop for OutputFile<'_> {
     }
 }
 
+/// Accepts an empty file, as `mktemp` makes it.
+fn expect_no_data(path: &Path) -> Result {
+    let is_empty = fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() == 0);
+    if is_empty { Ok(()) } else { expect_absent(path) }
+}
+
 fn expect_absent(path: &Path) -> Result {
     if fs::symlink_metadata(path).is_ok() {
         let failure = Failure::new(format!("output file {} already exists", quoted(path)));
-        return Err(failure.with_advice("Give --output a new name. No file is ever overwritten."));
+        return Err(failure.with_advice("Give --output a new name. No data is ever overwritten."));
     }
     Ok(())
 }

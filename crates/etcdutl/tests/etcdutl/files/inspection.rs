@@ -162,12 +162,13 @@ fn a_corrupted_meta_page_is_neither_used_nor_made_valid() {
 }
 
 #[test]
-fn a_copy_replaces_no_file_and_is_as_private_as_its_source() {
+fn a_copy_replaces_no_data_and_is_as_private_as_its_source() {
     let (test_dir, _) = dir_with_database("inspect-output");
     for command in commands(4).iter().filter_map(|line| line.strip_suffix(" out")) {
         test_dir.fails_with(&format!("{command} {DB}"), "already exists");
-        test_dir.succeeds(&format!("{command} out"));
         let out = test_dir.0.join("out");
+        fs::write(&out, "").expect("an empty file");
+        test_dir.succeeds(&format!("{command} out"));
         assert_eq!(fs::metadata(&out).expect("the copy").mode() & 0o777, 0o600);
         fs::remove_file(out).expect("remove");
     }
