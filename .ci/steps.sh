@@ -15,16 +15,17 @@ readonly QUICK=(toolchain fmt tidy clippy quick-tests)
 # `tests` would have to wait for a step that has locked cargo's folder before it.
 readonly DEFAULT=(
     "${CHECKS[@]}" build tests
-    twins-sample chart-sample conformance-sample manual runner suite-sample cases-sample peers faults-sample raft-scripts lint chains clippy keep
+    twins-sample chart-sample conformance-sample manual answers-sample runner suite-sample cases-sample peers faults-sample raft-scripts lint chains clippy keep
 )
 
 # The parts of --all, each a job of the workflow. Those with steps that compute come last, so that these can run beside the others.
-readonly PARTS=(tests timed kubernetes conformance suites compilers simulator)
+readonly PARTS=(tests timed kubernetes conformance suites knobs compilers simulator)
 readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} chains)
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
+readonly PART_KNOBS=(knobs-{answers,faults,suite})
 readonly PART_COMPILERS=(lint clippy doc portable client-features api fuzz libraries)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
@@ -331,6 +332,10 @@ step_kube() {
     "$debug/kube" --ours "$target/release/etcd"
 }
 
+# with_knobs COMMAND...: runs a command whose servers draw tiny values for their internal thresholds. Only the programs of the step
+# `build` do so.
+with_knobs() { QUORATE_KNOB_SEED=$seed "$@"; }
+
 # Samples of the long suites. Those with an argument test the binaries in that folder.
 
 step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: ' --waits
@@ -346,6 +351,9 @@ step_conformance_sample() {
     "$debug/conformance" --ours "${1:-$debug}/etcd" cli runtime gateway auth turns handover mixed-random spellings
 }
 
+step answers-sample 15m "the answers to random requests, beside etcd's" --needs build --totals 'conformance: ' --waits
+step_answers_sample() { with_knobs "$debug/conformance" --ours "$debug/etcd" --seed "$seed" random-answers; }
+
 step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: ' --waits
 step_cases_sample() {
     from_debian curl
@@ -354,10 +362,12 @@ step_cases_sample() {
 }
 
 step suite-sample 15m "three of etcd's own tests" --needs build --totals 'suite: ' --waits
-step_suite_sample() { "$debug/suite" --ours "$debug/etcd" --etcdctl ours common TestKVPut TestTxnSucc TestLeaseGrantAndList; }
+step_suite_sample() {
+    with_knobs "$debug/suite" --ours "$debug/etcd" --etcdctl ours common TestKVPut TestTxnSucc TestLeaseGrantAndList
+}
 
 step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: ' --waits
-step_faults_sample() { "$debug/faults" --ours "${1:-$debug}/etcd" --story kill-leader; }
+step_faults_sample() { with_knobs "$debug/faults" --ours "${1:-$debug}/etcd" --story kill-leader; }
 
 step twins-sample 10m 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --busy
 step_twins_sample() { "$debug/twins" --ours "$debug/etcd" --cell continents --burst={locks,times-to-live,watchers,many-streams}; }
@@ -520,6 +530,28 @@ step_twins() {
 step robustness 20m "etcd's robustness suite" --needs 'build release' --totals 'robustness: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/robustness)"
 step_robustness() { "$debug/robustness" --last-release; }
+
+# The suites with tiny knobs. The debug build needs the processors, and each suite shares its folder with its run on the release build.
+
+step knobs-answers 40m "the answers to random requests with tiny knobs, beside etcd's" --needs build --totals 'conformance: ' \
+    --busy --ignores "$DOCUMENTS $(other_tests tests/conformance)"
+step_knobs_answers() {
+    local each
+    for ((each = seed; each < seed + 10; each++)); do
+        QUORATE_KNOB_SEED=$each "$debug/conformance" --ours "$debug/etcd" --seed "$each" random-answers
+    done
+}
+
+step knobs-faults 45m 'kills, cut links and failing disks with tiny knobs' --needs build --totals 'faults: ' \
+    --busy --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
+step_knobs_faults() {
+    install_for_tests
+    with_knobs "$debug/faults" --ours "$debug/etcd" --seed "$seed"
+}
+
+step knobs-suite 45m "etcd's common tests with tiny knobs" --needs build --totals 'suite: ' \
+    --busy --ignores "$DOCUMENTS $(other_tests tests/suite)"
+step_knobs_suite() { with_knobs "$debug/suite" --ours "$debug/etcd" --etcdctl official common; }
 
 # The simulator. Each limit leaves time for its build.
 

@@ -160,8 +160,9 @@ knobs! {
     /// any.
     COMMITTED_BYTES_MAX = 16 << 20, tiny 512..=8192;
     /// The maximum size of the applied entries that are cached for slightly lagging followers. The
-    /// others catch up from the WAL.
-    LOG_CACHE_BYTES_MAX = 4 << 20, tiny 0..=2048;
+    /// others catch up from the WAL, by at most this much per round trip. With less than the tiny
+    /// values, a distant follower would never catch up with the writes of a test.
+    LOG_CACHE_BYTES_MAX = 4 << 20, tiny 32_768..=65_536;
     /// The size at which no more messages are added to a chunk of a peer stream. A larger message
     /// is left to the stream's task.
     PEER_STREAM_CHUNK_BYTES = 64 << 10, tiny 1..=256;

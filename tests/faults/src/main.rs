@@ -284,7 +284,13 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             _ => return Err(arg.unexpected()),
         }
     }
-    if !options.starts_members() && !options.recorded {
+    if options.starts_members() || options.recorded {
+        return Ok(options);
+    }
+    if knobs::seed().is_some() {
+        // Only a debug build has knobs, and it is too slow for the tests of overload and timing.
+        options.kinds = KINDS.iter().copied().filter(|kind| !kind.overloads()).collect();
+    } else {
         options.kinds = KINDS.to_vec();
         options.recorded = true;
         options.gap = true;

@@ -44,6 +44,13 @@ pub(super) struct Kind {
     fault_kind: Fault,
 }
 
+impl Kind {
+    /// Whether the scenario sends more work than the members can do in time.
+    pub(super) fn overloads(self) -> bool {
+        self.fault_kind == Fault::LongApply
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Kill(Role),
