@@ -42,7 +42,7 @@ use super::connection_state::MemoryReservation;
 use super::key_range::KeyRange;
 use super::members::{MemberClients, is_transient};
 use access_check::{AccessChecks, check_access, check_batch};
-use broadcast::{Phase, ReadyQueue, Topic};
+use broadcast::{Phase, ReadyQueue, Topic, WatchBroadcast};
 use watcher::Watcher;
 
 pub(super) use ranges::WatchRanges;
@@ -62,7 +62,7 @@ const KEY_COPIES: usize = 3;
 const DELIVERY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The maximum number of pending progress requests, whose responses are all sent at once. Further
 /// requests are coalesced with them.
-const PROGRESS_REQUESTS_MAX: usize = 4096;
+const PROGRESS_REQUESTS_MAX: u64 = 4096;
 
 pub(super) async fn serve(
     watch_ranges: &Rc<WatchRanges>,
@@ -75,11 +75,13 @@ pub(super) async fn serve(
         call,
         ready_queue: Rc::new(ReadyQueue::default()),
         watchers: RefCell::default(),
+        compacted: RefCell::default(),
         reservations: RefCell::default(),
         next_id: Cell::new(0),
         revision_max: Cell::new(i64::MAX),
         idle: Notify::new(),
         progress_requests: Cell::new(0),
+        progress_source: RefCell::default(),
         progress_requested: Notify::new(),
     };
     tokio::try_join!(stream.handle_requests(), stream.deliver(), stream.report_progress()).map(drop)
@@ -92,6 +94,9 @@ struct WatchProxyStream<'a> {
     call: &'a Call,
     ready_queue: Rc<ReadyQueue>,
     watchers: RefCell<BTreeMap<i64, Watcher>>,
+    /// The watchers that a compaction has ended, with the header of that response. As at a member,
+    /// they keep their IDs until the client cancels them.
+    compacted: RefCell<HashMap<i64, Option<ResponseHeader>>>,
     /// The memory of the watchers that have long keys.
     reservations: RefCell<HashMap<i64, MemoryReservation<'a>>>,
     next_id: Cell<i64>,
@@ -99,7 +104,10 @@ struct WatchProxyStream<'a> {
     revision_max: Cell<i64>,
     /// Notified when all watchers have sent what they can, or one is cancelled.
     idle: Notify,
-    progress_requests: Cell<usize>,
+    /// How many progress requests have come while the stream had watchers.
+    progress_requests: Cell<u64>,
+    /// The broadcast of one of those watchers, until the pending requests are served.
+    progress_source: RefCell<Option<Rc<WatchBroadcast>>>,
     progress_requested: Notify,
 }
 
@@ -119,6 +127,9 @@ impl WatchProxyStream<'_> {
                     watcher.step(self.call, &mut frames, self.revision_max.get())?
                 {
                     watchers.remove(&id);
+                    if final_response.compact_revision != 0 {
+                        self.compacted.borrow_mut().insert(id, final_response.header);
+                    }
                     self.reservations.borrow_mut().remove(&id);
                     self.call.send_frames(std::mem::take(&mut frames));
                     self.call.send(&encode(&final_response))?;
@@ -153,18 +164,9 @@ impl WatchProxyStream<'_> {
                     RequestUnion::CreateRequest(create) => {
                         Some(self.create(&create, &mut checks).await?)
                     }
-                    RequestUnion::CancelRequest(cancel) => {
-                        self.idle.notify_waiters();
-                        self.reservations.borrow_mut().remove(&cancel.watch_id);
-                        self.watchers
-                            .borrow_mut()
-                            .remove(&cancel.watch_id)
-                            .map(|watcher| watcher.canceled())
-                    }
+                    RequestUnion::CancelRequest(cancel) => self.cancel(cancel.watch_id),
                     RequestUnion::ProgressRequest(_) => {
-                        self.progress_requests
-                            .set(PROGRESS_REQUESTS_MAX.min(self.progress_requests.get() + 1));
-                        self.progress_requested.notify_one();
+                        self.request_progress();
                         None
                     }
                 };
@@ -220,11 +222,30 @@ impl WatchProxyStream<'_> {
             // The check has found a leader, which the broadcast may not have noticed yet.
             subscription.broadcast.is_leaderless.set(false);
         }
-        self.watchers.borrow_mut().insert(watch_id, Watcher::new(request, subscription));
+        let watcher = Watcher::new(request, subscription, self.progress_requests.get());
+        self.watchers.borrow_mut().insert(watch_id, watcher);
         if key_bytes > 0 {
             self.reservations.borrow_mut().insert(watch_id, reservation);
         }
         Ok(WatchResponse { header: Some(header), watch_id, created: true, ..Default::default() })
+    }
+
+    fn cancel(&self, watch_id: i64) -> Option<WatchResponse> {
+        if let Some(header) = self.compacted.borrow_mut().remove(&watch_id) {
+            return Some(WatchResponse { header, watch_id, canceled: true, ..Default::default() });
+        }
+        self.idle.notify_waiters();
+        self.reservations.borrow_mut().remove(&watch_id);
+        self.watchers.borrow_mut().remove(&watch_id).map(|watcher| watcher.canceled())
+    }
+
+    /// Like a member, the proxy ignores a progress request if the stream has no watchers.
+    fn request_progress(&self) {
+        if let Some(watcher) = self.watchers.borrow().values().next() {
+            self.progress_source.replace(Some(Rc::clone(watcher.broadcast())));
+            self.progress_requests.set(self.progress_requests.get() + 1);
+            self.progress_requested.notify_one();
+        }
     }
 
     fn range_of(&self, request: &WatchCreateRequest) -> KeyRange {
@@ -234,15 +255,19 @@ impl WatchProxyStream<'_> {
 
     fn choose_id(&self, requested_id: i64) -> Result<i64, &'static str> {
         let watchers = self.watchers.borrow();
+        let compacted = self.compacted.borrow();
+        if watchers.len() + compacted.len() >= WATCHERS_MAX {
+            return Err("grpc-proxy: too many watchers on a stream");
+        }
+        let is_taken = |id: i64| watchers.contains_key(&id) || compacted.contains_key(&id);
         match requested_id {
-            _ if watchers.len() >= WATCHERS_MAX => Err("grpc-proxy: too many watchers on a stream"),
             0 => loop {
                 let id = self.next_id.replace(self.next_id.get() + 1);
-                if !watchers.contains_key(&id) {
+                if !is_taken(id) {
                     break Ok(id);
                 }
             },
-            _ if watchers.contains_key(&requested_id) => Err(WATCH_DUPLICATE_ID),
+            _ if is_taken(requested_id) => Err(WATCH_DUPLICATE_ID),
             _ => Ok(requested_id),
         }
     }
@@ -252,13 +277,14 @@ impl WatchProxyStream<'_> {
     ///
     /// DIFF(etcd): etcd's proxy ignores progress requests, IDs that clients choose, and `fragment`.
     async fn report_progress(&self) -> Result<(), Status> {
+        let mut served = 0;
         loop {
             self.progress_requested.notified().await;
             self.call.writable().await;
-            let count = self.progress_requests.take();
-            if count > 0
-                && let header @ Some(_) = self.sync_watchers().await
-            {
+            let Some(source) = self.progress_source.take() else { continue };
+            let earlier = std::mem::replace(&mut served, self.progress_requests.get());
+            let count = PROGRESS_REQUESTS_MAX.min(served - earlier);
+            if let header @ Some(_) = self.sync_watchers(&source, earlier).await {
                 let response =
                     encode(&WatchResponse { header, watch_id: NO_WATCHER, ..Default::default() });
                 (0..count).try_for_each(|_| self.call.send(&response))?;
@@ -270,11 +296,11 @@ impl WatchProxyStream<'_> {
     /// ahead of that revision, since clients resume from there and would get events twice. So later
     /// events are held back, but only for a while, because a member may be hung. If a watcher has
     /// gone ahead after that, the next attempt holds them back for longer.
-    async fn sync_watchers(&self) -> Option<ResponseHeader> {
+    async fn sync_watchers(&self, source: &WatchBroadcast, served: u64) -> Option<ResponseHeader> {
         let mut pause_timeout = DELIVERY_PAUSE_MIN;
         loop {
             let requested_at = Instant::now();
-            let header = self.progress_header().await?;
+            let header = self.progress_header(source, served).await?;
             self.revision_max.set(header.revision);
             let catch_up_result = timeout(
                 pause_timeout + 2 * requested_at.elapsed(),
@@ -287,7 +313,7 @@ impl WatchProxyStream<'_> {
                 pause_timeout *= 2;
                 self.wait_for_revision(header.revision).await;
             }
-            if self.last_sent_revision()? == header.revision {
+            if self.last_sent_revision().is_none_or(|revision| revision == header.revision) {
                 return Some(header);
             }
         }
@@ -324,22 +350,33 @@ impl WatchProxyStream<'_> {
             .max()
     }
 
-    /// The header for a progress response. Like a member, the proxy sends no progress response if
-    /// the stream has no watchers, or if a watcher starts at a future revision.
-    async fn progress_header(&self) -> Option<ResponseHeader> {
-        let broadcast = Rc::clone(self.watchers.borrow().values().next()?.broadcast());
+    /// The header for a progress response. It answers the requests after the first `served`. Like a
+    /// member, the proxy sends none if a watcher from before them starts at a future revision.
+    ///
+    /// DIFF(etcd): nor does it if a later watcher starts beyond the next revision. The response
+    /// would follow its creation, and make its client resume before its start.
+    async fn progress_header(
+        &self,
+        source: &WatchBroadcast,
+        served: u64,
+    ) -> Option<ResponseHeader> {
         // If the token has expired, fall back to the last revision that the broadcast has seen.
         let current = check_access(
             self.members,
             &self.call.caller,
-            &KeyRange::new(&broadcast.topic.range.key, &[]),
+            &KeyRange::new(&source.topic.range.key, &[]),
         )
         .await;
-        let header = current.unwrap_or_else(|_| broadcast.header.get());
-        if self.watchers.borrow().values().any(|watcher| watcher.start_revision > header.revision) {
+        let header = current.unwrap_or_else(|_| source.header.get());
+        let starts_later = |watcher: &Watcher| {
+            let follows_request = watcher.earlier_progress_requests > served;
+            watcher.start_revision - i64::from(follows_request) > header.revision
+        };
+        if self.watchers.borrow().values().any(starts_later) {
             return None;
         }
-        Some(ResponseHeader { revision: header.revision.max(self.last_sent_revision()?), ..header })
+        let revision = header.revision.max(self.last_sent_revision().unwrap_or(0));
+        Some(ResponseHeader { revision, ..header })
     }
 }
 

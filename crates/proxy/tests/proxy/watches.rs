@@ -127,6 +127,59 @@ fn only_watchers_before_a_compaction_are_cancelled() {
 }
 
 #[test]
+fn a_compacted_watcher_keeps_its_id_until_it_is_cancelled() {
+    run(async |setup| {
+        let (_, proxied) = proxy(&setup.member, &[]).await?;
+        for _ in 2..=4 {
+            proxied.put("k", "v").await?;
+        }
+        proxied.compact(4, true).await?;
+        for client in [&setup.direct_client, &proxied] {
+            let with_id = |start| WatchCreateRequest { watch_id: 1, ..watch_of("k", start) };
+            let (mut stream, _) = WatchStream::open(client, None, with_id(2)).await?;
+            assert_eq!(stream.next().await?.compact_revision, 4);
+            for (request, expected) in [
+                (CreateRequest(with_id(0)), (-1, true, true)),
+                (CreateRequest(watch_of("k", 0)), (0, true, false)),
+                (CreateRequest(watch_of("k", 0)), (2, true, false)),
+                (CancelRequest(WatchCancelRequest { watch_id: 1 }), (1, false, true)),
+                (CreateRequest(with_id(0)), (1, true, false)),
+            ] {
+                stream.send(request);
+                let response = stream.next().await?;
+                assert_eq!((response.watch_id, response.created, response.canceled), expected);
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_later_request_does_not_take_away_the_response_to_a_progress_request() {
+    run(async |setup| {
+        let (_, client) = proxy(&setup.member, &[]).await?;
+        client.put("k", "v").await?;
+        let cancel = CancelRequest(WatchCancelRequest { watch_id: 0 });
+        let from_next_revision = CreateRequest(watch_of("k", 3));
+        for later in [
+            vec![cancel.clone()],
+            vec![from_next_revision.clone()],
+            vec![cancel, from_next_revision],
+        ] {
+            let (mut stream, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
+            stream.send(ProgressRequest(WatchProgressRequest {}));
+            later.into_iter().for_each(|request| stream.send(request));
+            let mut response = stream.next().await?;
+            while response.watch_id != -1 {
+                response = stream.next().await?;
+            }
+            assert_eq!(response.header.unwrap_or_default().revision, 2);
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn watchers_of_one_broadcast_keep_their_own_options() {
     run(async |setup| {
         let (_, client) = proxy(&setup.member, &[]).await?;

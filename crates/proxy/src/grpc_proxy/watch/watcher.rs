@@ -27,6 +27,8 @@ const TOKEN_EXPIRED: Status =
 pub(super) struct Watcher {
     subscription: Subscription,
     pub(super) start_revision: i64,
+    /// How many progress requests its stream had received before its creation.
+    pub(super) earlier_progress_requests: u64,
     prev_kv: bool,
     no_put: bool,
     no_delete: bool,
@@ -36,10 +38,15 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(request: &WatchCreateRequest, subscription: Subscription) -> Self {
+    pub(super) fn new(
+        request: &WatchCreateRequest,
+        subscription: Subscription,
+        earlier_progress_requests: u64,
+    ) -> Self {
         Self {
             subscription,
             start_revision: request.start_revision,
+            earlier_progress_requests,
             prev_kv: request.prev_kv,
             no_put: request.filters.contains(&FilterType::Noput.into()),
             no_delete: request.filters.contains(&FilterType::Nodelete.into()),
