@@ -61,6 +61,27 @@ endpoints! {
     }
 }
 
+impl ClientEndpoint {
+    /// Whether this is a health check, the version or the metrics. They reveal no keys, and the
+    /// programs that poll them may send the headers of a browser.
+    #[must_use]
+    pub const fn is_monitoring(self) -> bool {
+        matches!(
+            self,
+            Self::Metrics
+                | Self::Health
+                | Self::Live
+                | Self::LiveSerializableRead
+                | Self::Ready
+                | Self::ReadyDataCorruption
+                | Self::ReadySerializableRead
+                | Self::ReadyLinearizableRead
+                | Self::ReadyNonLearner
+                | Self::Version
+        )
+    }
+}
+
 endpoints! {
     /// An endpoint of a member's peer port.
     PeerEndpoint {

@@ -2,7 +2,8 @@
 //! excludes the destination.
 //!
 //! Go's rules choose the proxy. A destination that has a proxy is never connected to directly,
-//! because its address may lead to another cluster on the local network.
+//! because its address may lead to another cluster on the local network. Only a proxy's invalid URL
+//! is ignored, as in Go, if the caller would notice such a cluster.
 
 mod http;
 mod no_proxy;
@@ -48,6 +49,8 @@ pub struct Destination<'a> {
     address: &'a str,
     time_limit: Duration,
     source: Option<IpAddr>,
+    /// Whether the caller notices if it reaches another cluster.
+    is_identified: bool,
 }
 
 impl<'a> Destination<'a> {
@@ -55,7 +58,15 @@ impl<'a> Destination<'a> {
     /// of a proxy.
     #[must_use]
     pub fn new(protocol: Protocol, address: &'a str, time_limit: Duration) -> Self {
-        Self { protocol, address, time_limit, source: None }
+        // Peers compare the IDs of their clusters.
+        let is_identified = protocol != Protocol::Grpc;
+        Self { protocol, address, time_limit, source: None, is_identified }
+    }
+
+    /// Says whether the caller speaks TLS, and so verifies whom it has reached.
+    #[must_use]
+    pub fn with_tls(self, has_tls: bool) -> Self {
+        Self { is_identified: self.is_identified || has_tls, ..self }
     }
 
     /// Connects from this local address, like [`connect_from`](crate::connect_from).
@@ -77,9 +88,15 @@ pub struct Proxies {
 #[derive(Debug)]
 struct Variable {
     name: &'static str,
-    /// The URL, or why it cannot be used.
-    url: Result<ProxyUrl, &'static str>,
+    url: Result<ProxyUrl, Unusable>,
     warning: Once,
+}
+
+/// Why a variable cannot be used.
+#[derive(Clone, Copy, Debug)]
+enum Unusable {
+    InvalidUrl,
+    UnderCgi,
 }
 
 impl Proxies {
@@ -103,8 +120,8 @@ impl Proxies {
             first_of(names).map(|(name, value)| Variable {
                 name,
                 url: match is_trusted {
-                    true => ProxyUrl::parse(&value).ok_or(INVALID_URL),
-                    false => Err(UNDER_CGI),
+                    true => ProxyUrl::parse(&value).ok_or(Unusable::InvalidUrl),
+                    false => Err(Unusable::UnderCgi),
                 },
                 warning: Once::new(),
             })
@@ -127,12 +144,22 @@ impl Proxies {
     /// The route to `destination`: a tunnel if it has a proxy, and otherwise a direct connection.
     ///
     /// # Errors
-    /// If it has a proxy whose URL cannot be used.
+    /// If it has a proxy that can neither be used nor be ignored.
     pub fn route<'a>(&'a self, destination: Destination<'a>) -> io::Result<Route<'a>> {
         let variable = self.variable(destination.protocol, destination.address);
-        let proxy = variable.map(|variable| variable.url.as_ref()).transpose();
-        // DIFF(etcd): etcd ignores an invalid URL, and connects directly.
-        let proxy = proxy.map_err(|reason| io::Error::other(*reason))?;
+        let proxy = match variable {
+            None => None,
+            Some(Variable { url: Ok(url), .. }) => Some(url),
+            Some(Variable { url: Err(Unusable::UnderCgi), .. }) => {
+                return Err(io::Error::other(UNDER_CGI));
+            }
+            Some(Variable { name, warning, .. }) if destination.is_identified => {
+                warning.call_once(|| warn!(error = INVALID_URL, "ignoring {name}"));
+                None
+            }
+            // DIFF(etcd): etcd connects directly here, too.
+            Some(_) => return Err(io::Error::other(INVALID_URL)),
+        };
         Ok(Route { destination, proxy, forwards: false })
     }
 
@@ -151,7 +178,7 @@ impl Proxies {
         let Variable { name, url, .. } = self.variable(protocol, address)?;
         Some(match url {
             Ok(url) => format!("through proxy {} of {name}", url.address(protocol)),
-            Err(_) => format!("through the proxy of {name}"),
+            Err(_) => format!("with an unusable {name}"),
         })
     }
 

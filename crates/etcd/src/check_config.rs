@@ -154,9 +154,10 @@ fn check(arguments: &[String], environment: &Environment, godebug: &str) -> Vec<
     let (flags, mut problems) = split_invalid_flags(arguments);
     match options::read(&flags, environment) {
         Ok(Action::Run(options)) => {
-            let (errors, warnings) = warnings::collect(|| check_options(&options));
-            problems.extend(errors.into_iter().chain(warnings));
-            problems.extend(godebug_problem(&options.config, godebug));
+            let (errors, warnings) = warnings::collect(|| {
+                check_options(&options).into_iter().chain(godebug_problem(&options.config, godebug))
+            });
+            problems.extend(errors.chain(warnings));
         }
         Ok(Action::Version) => {
             problems.push(Problem::error("with --version, the server prints its version and ends"));
@@ -230,14 +231,10 @@ fn usage_problem(error: UsageError) -> Problem {
 
 /// The launch checks only this process's own `GODEBUG`, and not that of a source.
 fn godebug_problem(config: &server::Config, godebug: &str) -> Option<Problem> {
-    let urls = [
-        &config.listen_peer_urls,
-        &config.listen_client_urls,
-        &config.listen_client_http_urls,
-        &config.listen_metrics_urls,
-    ];
-    let uses_tls = urls.into_iter().flatten().any(|url| url.is_secure());
-    let error = tls::check_godebug(godebug).err().filter(|_| uses_tls)?;
+    if !config.has_client_tls_url() && !config.has_peer_tls_url() {
+        return None;
+    }
+    let error = tls::check_godebug(godebug).err()?;
     Some(Problem::error(error.to_string()))
 }
 

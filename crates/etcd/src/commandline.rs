@@ -90,7 +90,7 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
         _ if flag.is_ignored() => Ok(()),
         Kind::Text if flag.is(&table::FEATURE_GATES) => server::FeatureGates::default().set(value),
         Kind::List if flag.is(&table::CORS) && !matches!(value, "" | "*") => {
-            server::Url::parse_list(value).map(drop)
+            value.split(',').try_for_each(check_origin)
         }
         Kind::Text | Kind::List | Kind::Names => Ok(()),
         Kind::Bool => gotext::parse_bool(value).map(drop).map_err(|_| "parse error".to_owned()),
@@ -119,6 +119,12 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
         Kind::Choice(_) if flag.is(&table::LOG_LEVEL) || flag.is(&table::LOG_FORMAT) => Ok(()),
         Kind::Choice(_) => Err("invalid value".to_owned()),
     }
+}
+
+/// DIFF(etcd): etcd needs a port, although browsers leave out the default one.
+fn check_origin(origin: &str) -> Result<(), String> {
+    let check = |url: &str| server::Url::parse_list(url).map(drop);
+    check(origin).or_else(|error| check(&format!("{}:80", origin.trim())).map_err(|_| error))
 }
 
 /// Converts whole days, such as `7d`, to a duration in hours. Go's durations have no days.

@@ -254,13 +254,24 @@ impl Contents {
     }
 
     fn read_value(&mut self, setting: &'static Declaration, key: String, node: &Node) {
+        let line = node.line;
+        if let Some(number) = value::few_nanoseconds(setting, node) {
+            self.add_warning(format!(
+                "line {line}: {} counts {number} as nanoseconds; add a unit, as in {number}s",
+                shorten(&key)
+            ));
+        }
         match to_text(setting, node) {
             Ok(Some(text)) => {
-                let source = Source::File { key, line: node.line };
+                let source = Source::File { key, line };
                 self.assign(Given { setting, text, source });
             }
             Ok(None) => {}
-            Err(reason) => self.add_error(&format!("line {}: {key}: {reason}", node.line)),
+            // etcd 3.7 does not read this key.
+            Err(reason) if settings::former::find(setting.name).is_some() => {
+                self.add_warning(shorten(&format!("line {line}: {key} has no effect: {reason}")));
+            }
+            Err(reason) => self.add_error(&format!("line {line}: {key}: {reason}")),
         }
     }
 }

@@ -183,9 +183,9 @@ fn start_failpoints() -> Result<(), failpoints::StartError> {
 /// Names and values of environment variables.
 type Environment = Vec<(String, String)>;
 
-/// The command line, and the environment variables that begin with `ETCD_`. Text that is not UTF-8
-/// is rejected: it may be a path, and a converted one could make the member start with a new, empty
-/// data directory.
+/// The command line, and the environment variables that begin with `ETCD_`. A setting that is not
+/// UTF-8 is rejected: it may be a path, and a converted one could make the member start with a new,
+/// empty data directory.
 fn read_args_and_env() -> Result<(Vec<String>, Environment), String> {
     let arguments = std::env::args_os().map(|argument| {
         let text = argument.into_string();
@@ -196,7 +196,8 @@ fn read_args_and_env() -> Result<(Vec<String>, Environment), String> {
     let with_utf8_key = |(key, value): (OsString, OsString)| Some((key.into_string().ok()?, value));
     let variables = std::env::vars_os().filter_map(with_utf8_key);
     let variables = variables.filter(|(key, _)| key.starts_with("ETCD_")).map(|(key, value)| {
-        let text = value.into_string();
+        let is_setting = settings::flags().any(|flag| flag.variable() == key);
+        let text = if is_setting { value.into_string() } else { Ok(value.display().to_string()) };
         let text = text.map_err(|value| {
             format!("the value {value:?} of {key} is not in UTF-8; rename such a path with `mv`")
         })?;
@@ -347,8 +348,18 @@ fn log_failed_launch(err: &LaunchError, advice: &str) {
     if !matches!(err, LaunchError::Corrupt(_)) {
         error!(error = text.as_str(), "bootstrap failed");
     }
-    // DIFF(etcd): etcd's message is "discovery failed", whatever the cause is.
-    error!(level = "fatal", error = text.as_str(), advice, "failed to start");
+    // Automation such as Bitnami's image deletes the data of a member that logs a fatal error,
+    // which cures none of these.
+    let is_about_settings = matches!(
+        err,
+        LaunchError::Tls(_)
+            | LaunchError::Login(_)
+            | LaunchError::Unenforced(_)
+            | LaunchError::Unsupported(_)
+    );
+    let level = (!is_about_settings).then_some("fatal");
+    // DIFF(etcd): etcd logs the fatal error "discovery failed", whatever the cause is.
+    error!(level, error = text.as_str(), advice, "failed to start");
 }
 
 /// Lets the member run until a signal arrives or it is removed from its cluster, and then stops it.

@@ -213,6 +213,14 @@ impl LiveSettings {
             }
         }
         let (config, extra_settings, log_options) = options::convert(&values)?;
+        // A reload accepts what a start accepts, but a command can be corrected at once.
+        if permissions.rights.is_some() {
+            let known = options::likely_mistakes(&self.values);
+            let mut mistakes = options::likely_mistakes(&values).into_iter();
+            if let Some(mistake) = mistakes.find(|mistake| !known.contains(mistake)) {
+                return Err(mistake.into());
+            }
+        }
         let config = self.member.preview(&config)?;
         // This comes before any file is opened, so that an unauthorised client learns nothing about
         // files.

@@ -18,6 +18,7 @@ use rpc::DebugEndpoints;
 use server::Config;
 use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, table};
 
+pub(crate) use self::config::likely_mistakes;
 use crate::commandline::{self, UsageError};
 use crate::diagnostic::Diagnostic;
 use crate::{former, unapplied};

@@ -1,26 +1,78 @@
-//! Rejects critical settings that the user has written where they do not apply: beside a
-//! configuration file, under a wrong name, or in a wrong part of the file.
+//! Judges the settings that the user has written where they do not apply: beside a configuration
+//! file, under a wrong name, or in a wrong part of the file. One stops the start only if the member
+//! would otherwise admit callers whom it excludes, or keep data in another place.
 //!
 //! DIFF(etcd): etcd ignores them.
 
 use std::path::Path;
 
+use server::Config;
 use settings::types::{Bool, List, Type as _};
 use settings::{Declaration, Given, Kind, Source, Values, table};
 
 use crate::commandline::{self, Origin};
 
-/// Whether ignoring this value loses a protection, or the place of the data. A default asks for
-/// nothing.
-pub(crate) fn is_lost(setting: &Declaration, text: &str, values: &Values) -> bool {
-    // A CA bundle alone makes a certificate mandatory. Only for clients does this setting do more.
-    let is_implied = setting.is(&table::PEER_CLIENT_CERT_AUTH)
-        && values.non_empty(&table::PEER_TRUSTED_CA_FILE).is_some();
+/// Whether this value of a critical setting asks for something that `values` lack. A default asks
+/// for nothing.
+pub(crate) fn is_lost(given: &Given, values: &Values) -> bool {
+    let Given { setting, text, .. } = given;
     setting.is_critical()
         && !text.is_empty()
-        && !is_implied
         && !is_same(setting, text, setting.default)
         && !is_same(setting, text, values.text(setting))
+}
+
+/// Whether a member that runs with `values` would do harm by ignoring this value.
+pub(crate) fn is_needed(given: &Given, values: &Values) -> bool {
+    if !is_lost(given, values) {
+        return false;
+    }
+    let is = |setting: &Declaration| given.setting.is(setting);
+    let lacks = |setting: &Declaration| values.non_empty(setting).is_none();
+    let config = || Config::from_values(values);
+    if is(&table::DATA_DIR) || is(&table::WAL_DIR) {
+        is_data_misplaced(given, values)
+    } else if is(&table::CLIENT_CERT_AUTH) {
+        // A CA bundle alone makes a certificate mandatory, except with auto TLS.
+        lacks(&table::TRUSTED_CA_FILE) || lacks(&table::CERT_FILE) || !config().has_client_tls_url()
+    } else if is(&table::PEER_CLIENT_CERT_AUTH) {
+        lacks(&table::PEER_TRUSTED_CA_FILE)
+            || lacks(&table::PEER_CERT_FILE)
+            || !config().has_peer_tls_url()
+    } else if is(&table::TRUSTED_CA_FILE) {
+        lacks(given.setting) && config().has_client_tls_url()
+    } else if is(&table::PEER_TRUSTED_CA_FILE) {
+        lacks(given.setting) && config().has_peer_tls_url()
+    } else if is(&table::ENABLE_GRPC_GATEWAY) {
+        // Elsewhere, the gateway's callers can also use gRPC.
+        !lacks(&table::LISTEN_CLIENT_HTTP_URLS)
+    } else {
+        // Without the access log, its records would be lost.
+        given.setting.kind == Kind::Names
+            || is(&table::CLIENT_CRL_FILE)
+            || is(&table::PEER_CRL_FILE)
+            || is(&table::ACCESS_LOG)
+    }
+}
+
+/// Whether the member would begin anew although this directory has its WAL, or would put its data
+/// into the working directory.
+fn is_data_misplaced(directory: &Given, values: &Values) -> bool {
+    if !Config::from_values(values).is_first_start() {
+        return false;
+    }
+    if directory.setting.is(&table::DATA_DIR) {
+        if values.non_empty(&table::DATA_DIR).is_none() {
+            return true;
+        }
+        // Service units and images set this variable as a default, and may have run with it.
+        if directory.source == Source::Variable {
+            return false;
+        }
+    }
+    let mut intended = values.clone();
+    intended.replace(directory.clone());
+    !Config::from_values(&intended).is_first_start()
 }
 
 fn is_same(setting: &Declaration, one: &str, other: &str) -> bool {
@@ -31,7 +83,7 @@ fn is_same(setting: &Declaration, one: &str, other: &str) -> bool {
     }
 }
 
-/// An error for each flag and variable that is lost because the file at `path` replaces it.
+/// An error for each needed flag and variable that the file at `path` replaces.
 pub(crate) fn beside_file(
     flags: &Values,
     environment: &[(String, String)],
@@ -41,15 +93,13 @@ pub(crate) fn beside_file(
     let mut errors = Vec::new();
     for setting in settings::flags() {
         let variable = setting.variable();
-        // Service units and images set the data directory in a variable, as a default for the file.
-        let is_unit_default = setting.is(&table::DATA_DIR) && file.non_empty(setting).is_some();
         let from_variable = environment.iter().find(|(name, _)| *name == variable);
-        let (name, text) = match (flags.given(setting), from_variable) {
-            (Some(text), _) => (format!("--{}", setting.name), text),
-            (None, Some((_, text))) if !is_unit_default => (variable, text.as_str()),
-            (None, _) => continue,
+        let (name, text, source) = match (flags.given(setting), from_variable) {
+            (Some(text), _) => (format!("--{}", setting.name), text, Source::CommandLine),
+            (None, Some((_, text))) => (variable, text.as_str(), Source::Variable),
+            (None, None) => continue,
         };
-        if !is_lost(setting, text, file) {
+        if !is_needed(&Given { setting, text: text.to_owned(), source }, file) {
             continue;
         }
         let key = setting.file_key().unwrap_or_default();
@@ -65,20 +115,21 @@ pub(crate) fn beside_file(
     errors
 }
 
-/// An error for each unknown variable that stands for a setting whose value is lost.
+/// An error for each unknown variable that stands for a setting whose value is needed.
 pub(crate) fn misnamed_variables(environment: &[(String, String)], values: &Values) -> Vec<String> {
     let error = |(name, text): &(String, String)| {
         let setting = commandline::meant_by_variable(name)?;
         let is_misnamed = settings::flags().all(|flag| flag.variable() != *name)
             && commandline::check(setting, text).is_ok();
         let advice = commandline::advice(name, Origin::Variable).unwrap_or_default();
-        (is_misnamed && is_lost(setting, text, values))
+        let given = Given { setting, text: text.clone(), source: Source::Variable };
+        (is_misnamed && is_needed(&given, values))
             .then(|| format!("{name} is no setting, and would be ignored: {advice}"))
     };
     environment.iter().filter_map(error).collect()
 }
 
-/// The error for a value in the file that is lost for this `reason`. It does not quote the value,
+/// The message for a value in the file that is lost for this `reason`. It does not quote the value,
 /// which may be a password.
 pub(crate) fn in_file(assignment: &Given, reason: &str) -> Option<String> {
     let Source::File { key, line } = &assignment.source else { return None };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cobra::Kind::{Duration as Time, Int, List, Text, Uint};
 use cobra::{Command, Flag, Input, Outcome, Program};
+use tracing::warn;
 
 /// The kind of proxy to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,17 +18,27 @@ pub(crate) fn interpret(arguments: &[String]) -> Outcome<Mode> {
     PROGRAM.interpret(&args)
 }
 
-/// Rejects negative durations and limits, and arguments. In `--insecure-discovery false`, the
-/// second word is one, and the flag is on.
+/// Warns of words that are no flags, and of negative values, which count as 0. In
+/// `--insecure-discovery false`, the second word is ignored, and the flag is on. That is an error
+/// for the flags that turn the verification of members off.
 ///
-/// DIFF(etcd): etcd accepts them.
+/// DIFF(etcd): etcd accepts it.
 pub(crate) fn check(mode: Mode, input: &Input) -> Result<(), String> {
-    if let Some(argument) = input.args.first() {
+    let skips_verification = input.bool("insecure-discovery")
+        || (mode == Mode::GrpcProxy && input.bool("insecure-skip-tls-verify"));
+    for argument in &input.args {
         let argument = String::from_utf8_lossy(argument);
-        return Err(format!("{argument:?} is not a valid flag; write a value as --NAME=VALUE"));
+        let text = format!("{argument:?} is not a valid flag; write a value as --NAME=VALUE");
+        if skips_verification && matches!(gotext::parse_bool(&argument), Ok(false)) {
+            return Err(text);
+        }
+        warn!("{text}");
     }
     let flags = if mode == Mode::Gateway { GATEWAY } else { GRPC_PROXY };
-    input.reject_negative(flags).map_err(|error| error.to_string())
+    if let Err(error) = input.reject_negative(flags) {
+        warn!("{error}");
+    }
+    Ok(())
 }
 
 /// The value of a duration; `None` unless it is positive.

@@ -55,11 +55,12 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
 
 /// The endpoints from DNS, or else those of `--endpoints`.
 async fn remotes(input: &Input) -> Result<Vec<Remote>, String> {
-    // DIFF(etcd): etcd ignores the flag then.
     let checks_records =
         flags::text(input, "discovery-srv").is_some() && !input.bool("insecure-discovery");
     if flags::text(input, "trusted-ca-file").is_some() && !checks_records {
-        return Err("--trusted-ca-file would be ignored, because the gateway verifies only the endpoints of --discovery-srv, without --insecure-discovery; remove it, and let the members verify their clients".to_owned());
+        warn!(
+            "--trusted-ca-file has no effect, because the gateway verifies only the endpoints of --discovery-srv, without --insecure-discovery"
+        );
     }
     let discovered =
         discover::endpoints(input, "trusted-ca-file", &tls::Options::default()).await?;

@@ -62,8 +62,8 @@ pub struct Limits {
     pub disk_timeout: Duration,
     /// `--strict-reconfig-check`: reject membership changes that would cause quorum loss.
     pub strict_reconfig_check: bool,
-    /// `--cors`: origins whose scripts may send HTTP requests. `*` allows all. With an empty list,
-    /// pages of other sites are rejected.
+    /// `--cors`: origins whose scripts may send HTTP requests. `*` allows all. Pages of other
+    /// sites are rejected.
     pub cors: Vec<String>,
     /// `--host-whitelist`: host names that HTTP requests may be for. An empty list or `*` allows
     /// all.

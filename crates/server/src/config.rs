@@ -105,7 +105,7 @@ pub struct Config {
     pub socket_reuse_address: bool,
     /// Whether several processes may listen on one port (`SO_REUSEPORT`).
     pub socket_reuse_port: bool,
-    /// The allowed CORS origins; `*` allows all. With none, pages of other sites are rejected.
+    /// The allowed CORS origins; `*` allows all. Pages of other sites are rejected.
     pub cors: Vec<String>,
     /// The names of this host that HTTP requests may use; `*` or an empty list allows all.
     pub host_whitelist: Vec<String>,

@@ -197,8 +197,8 @@ impl Declaration {
         self.changeable_position.is_some()
     }
 
-    /// Whether a member refuses to start rather than ignore a value of this setting. That holds for
-    /// the settings of TLS, authentication and access, and for the location of the data.
+    /// Whether this is a setting of TLS, authentication or access, or the location of the data. A
+    /// member reports each value of these that it ignores.
     #[must_use]
     pub fn is_critical(&self) -> bool {
         let section = self.section_key.map(|(section, _)| section);

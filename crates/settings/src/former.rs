@@ -23,12 +23,14 @@ pub enum Successor {
     Setting(&'static Declaration),
     /// The feature gate of this name.
     Gate(&'static str),
-    /// Nothing. A value that turns the subject on is refused.
+    /// Nothing. A flag that turns the subject on is refused, as in etcd 3.7. A variable or a key
+    /// causes a warning.
     Gone {
         /// What is gone, and what to use instead.
         cause: &'static str,
-        /// Whether only the flag is refused, while the variable and the key cause a warning.
-        is_template_default: bool,
+        /// Whether the setting led to a cluster. A member that would found its own instead is
+        /// refused.
+        finds_cluster: bool,
     },
     /// Nothing. The setting only tuned a subject that is gone, so no value asks for anything.
     Unused {
@@ -45,10 +47,9 @@ const V2_DISCOVERY: &str = "v2 discovery is gone; a member with data needs none,
 /// All former settings, sorted by name.
 #[rustfmt::skip]
 pub static ALL: [Former; 34] = [
-    gone("discovery", Kind::Text, V2_DISCOVERY),
+    gone("discovery", Kind::Text, V2_DISCOVERY).finding_cluster(),
     unused("discovery-proxy", Kind::Text, V2_DISCOVERY),
-    // kubespray and etcd 3.5's sample file turn this on whether or not a client needs it.
-    row("enable-v2", Kind::Bool, Successor::Gone { cause: V2_API, is_template_default: true }),
+    gone("enable-v2", Kind::Bool, V2_API),
     renamed("experimental-bootstrap-defrag-threshold-megabytes", &table::BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES),
     gate("experimental-compact-hash-check-enabled", "CompactHashCheck"),
     renamed("experimental-compact-hash-check-time", &table::COMPACT_HASH_CHECK_TIME),
@@ -74,7 +75,7 @@ pub static ALL: [Former; 34] = [
     renamed("experimental-warning-apply-duration", &table::WARNING_APPLY_DURATION),
     renamed("experimental-warning-unary-request-duration", &table::WARNING_UNARY_REQUEST_DURATION),
     renamed("experimental-watch-progress-notify-interval", &table::WATCH_PROGRESS_NOTIFY_INTERVAL),
-    gone("proxy", Kind::Choice(&["off", "on", "readonly"]), V2_PROXY).with_default("off"),
+    gone("proxy", Kind::Choice(&["off", "on", "readonly"]), V2_PROXY).with_default("off").finding_cluster(),
     unused("proxy-dial-timeout", Kind::Uint, V2_PROXY),
     unused("proxy-failure-wait", Kind::Uint, V2_PROXY),
     unused("proxy-read-timeout", Kind::Uint, V2_PROXY),
@@ -110,7 +111,7 @@ const fn gate(name: &'static str, gate: &'static str) -> Former {
 }
 
 const fn gone(name: &'static str, kind: Kind, cause: &'static str) -> Former {
-    row(name, kind, Successor::Gone { cause, is_template_default: false })
+    row(name, kind, Successor::Gone { cause, finds_cluster: false })
 }
 
 const fn unused(name: &'static str, kind: Kind, cause: &'static str) -> Former {
@@ -120,6 +121,11 @@ const fn unused(name: &'static str, kind: Kind, cause: &'static str) -> Former {
 impl Former {
     const fn file_only(self) -> Self {
         Self { declaration: self.declaration.file_only(), ..self }
+    }
+
+    const fn finding_cluster(self) -> Self {
+        let Successor::Gone { cause, .. } = self.successor else { panic!("it is not gone") };
+        Self { successor: Successor::Gone { cause, finds_cluster: true }, ..self }
     }
 
     const fn with_default(self, default: &'static str) -> Self {

@@ -405,7 +405,7 @@ declare! {
             => derived(client_tls.cipher_suites, peer_security.cipher_suites);
 
         /// Comma-separated whitelist of origins for CORS, or cross-origin resource sharing.
-        /// Without it, web pages of other sites are rejected.
+        /// Web pages of other sites are rejected.
         CORS: List = flag("cors", "") => config(cors);
 
         /// Acceptable hostnames from HTTP client requests, if server is not secure.

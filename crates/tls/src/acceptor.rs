@@ -65,9 +65,40 @@ struct Shared {
     protocols: Vec<Vec<u8>>,
     identity: Arc<Identity>,
     /// `None` if client certificates are not requested.
-    authorities: Option<Bundle>,
+    authorities: Option<ClientAuthorities>,
     crl: Option<Revocations>,
     cached_config: Mutex<CachedConfig>,
+}
+
+/// The CAs whose certificates may connect.
+enum ClientAuthorities {
+    Bundle(Bundle),
+    System(Arc<Authorities>),
+}
+
+impl ClientAuthorities {
+    /// Returns `None` if the options ask for no client certificate.
+    fn read(options: &Options) -> Result<Option<Self>, Error> {
+        let bundle = Bundle::read(options)?;
+        if bundle.is_some() || !options.client_cert_auth {
+            return Ok(bundle.map(Self::Bundle));
+        }
+        // DIFF(etcd): etcd then admits any client with a certificate of a public CA.
+        if options.allowed_common_names.is_empty() && options.allowed_host_names.is_empty() {
+            let text = "client certificates cannot be verified without a CA bundle";
+            return Err(Error::Options(text.to_owned()));
+        }
+        // As in Go, the handshake does not list the system's CAs.
+        let authorities = Authorities { subjects: Vec::new(), ..crate::system::authorities() };
+        Ok(Some(Self::System(Arc::new(authorities))))
+    }
+
+    fn get(&self) -> Arc<Authorities> {
+        match self {
+            Self::Bundle(bundle) => bundle.get(),
+            Self::System(authorities) => Arc::clone(authorities),
+        }
+    }
 }
 
 /// The configuration, and the CAs for which it was made.
@@ -176,15 +207,10 @@ impl Acceptor {
             // when the process starts.
             Identity::read(options, (cert, key), "client")?;
         }
-        let authorities = Bundle::read(options)?;
-        // DIFF(etcd): etcd then admits any client with a certificate of a public CA.
-        if options.client_cert_auth && authorities.is_none() {
-            let text = "client certificates cannot be verified without a CA bundle";
-            return Err(Error::Options(text.to_owned()));
-        }
+        let authorities = ClientAuthorities::read(options)?;
         let protocols: Vec<Vec<u8>> =
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-        let trusted = authorities.as_ref().map(Bundle::get);
+        let trusted = authorities.as_ref().map(ClientAuthorities::get);
         let current = Mutex::new(CachedConfig::new(options, &protocols, &identity, trusted)?);
         let revoked = Revocations::read(options)?;
         let shared = Shared {
@@ -211,7 +237,9 @@ impl Acceptor {
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         let shared = self.shared();
         let mut expiries = shared.identity.expiries();
-        expiries.extend(shared.authorities.iter().flat_map(Bundle::expiries));
+        if let Some(ClientAuthorities::Bundle(bundle)) = &shared.authorities {
+            expiries.extend(bundle.expiries());
+        }
         expiries
     }
 
@@ -394,7 +422,7 @@ impl Shared {
         offered_groups: &[NamedGroup],
     ) -> Result<Arc<ServerConfig>, Error> {
         let Self { options, protocols, identity, .. } = self;
-        let authorities = self.authorities.as_ref().map(Bundle::get);
+        let authorities = self.authorities.as_ref().map(ClientAuthorities::get);
         let verifier = client_verifier(options, authorities, Arc::default(), transcript::restored);
         let mut provider = options.provider();
         if !key_exchange::prefers_p384(offered_groups) {

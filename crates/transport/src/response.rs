@@ -1,5 +1,6 @@
 //! Builds the responses of the peer port, with etcd's error messages and headers.
 
+use api::http::{PeerEndpoint, Sender};
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
@@ -81,7 +82,14 @@ pub(crate) fn no_content() -> HttpResponse {
 
 /// Rejects the request of a web page. No host name is known to be this member's.
 pub(crate) fn reject_page(head: &http::request::Parts) -> Option<HttpResponse> {
+    // These serve as health checks.
+    if matches!(
+        PeerEndpoint::find(head.uri.path()),
+        Some(PeerEndpoint::Version | PeerEndpoint::Probe)
+    ) {
+        return None;
+    }
     let header = |name: &str| head.headers.get(name).map(HeaderValue::as_bytes);
-    let rejection = api::http::Sender::of(head.method.as_str(), None, header).check(|_| false);
+    let rejection = Sender::of(head.method.as_str(), None, header).check(|_| false);
     rejection.err().map(|reason| error(StatusCode::FORBIDDEN, &reason.to_string()))
 }

@@ -70,9 +70,9 @@ func reason(server *harness.Server) string {
 			}
 			continue
 		}
-		// etcd has this message for any failed start.
-		if one.Msg == "discovery failed" {
-			one.Msg = "failed to start"
+		// etcd has this message for any failed start. Ours is not fatal if a setting is the cause.
+		if one.Msg == "discovery failed" || one.Msg == "failed to start" {
+			one.Level, one.Msg = "fatal", "failed to start"
 		}
 		if one.Msg == "failed to verify flags" || one.Level == "fatal" || one.Level == "error" || one.Level == "panic" {
 			last = fmt.Sprintf("%s %s: %s", one.Level, one.Msg, one.Error)

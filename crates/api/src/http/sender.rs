@@ -2,6 +2,8 @@
 //!
 //! Any site that an operator visits can make the browser send requests to a port. After DNS
 //! rebinding, the site's own name leads to that port, and the site can also read the responses.
+//! The first is prevented by the rules of Go's `http.CrossOriginProtection`, and the second by a
+//! check of the host name. Health checks and metrics have no keys, and need neither.
 //!
 //! DIFF(etcd): etcd serves all web pages unless `--host-whitelist` is set.
 
@@ -33,11 +35,12 @@ impl fmt::Display for PageRejection {
 #[derive(Clone, Copy, Debug)]
 pub struct Sender<'a> {
     is_get: bool,
-    is_read: bool,
+    /// Whether the method changes nothing.
+    is_safe: bool,
     /// The host with its port.
     authority: &'a [u8],
     origin: Option<&'a [u8]>,
-    referer: Option<&'a [u8]>,
+    has_referer: bool,
     /// `Sec-Fetch-Site`, which browsers send only over TLS and to localhost.
     site: Option<&'a [u8]>,
     /// A script can change the value of `Accept-Language`, but cannot remove the header.
@@ -62,10 +65,10 @@ impl<'a> Sender<'a> {
         let is_get = method == "GET";
         Self {
             is_get,
-            is_read: is_get || method == "HEAD",
+            is_safe: is_get || matches!(method, "HEAD" | "OPTIONS"),
             authority: authority.or_else(|| header("host")).unwrap_or_default(),
             origin: header("origin"),
-            referer: header("referer"),
+            has_referer: header("referer").is_some(),
             site: header("sec-fetch-site"),
             has_language: header("accept-language").is_some() && !is_node_fetch,
             has_browser_agent,
@@ -79,31 +82,29 @@ impl<'a> Sender<'a> {
     pub fn is_browser(&self) -> bool {
         // WebSocket libraries send an Origin, too. Scripts cannot change a WebSocket's User-Agent.
         let has_page_origin = self.origin.is_some() && (self.has_browser_agent || !self.is_upgrade);
-        // Browsers send an Origin with every request that is no read.
-        let has_browser_language = self.has_language && (self.is_read || self.has_browser_agent);
-        self.site.is_some() || has_page_origin || has_browser_language
+        // Browsers send an Origin with every request that is not safe.
+        self.site.is_some() || has_page_origin || (self.has_language && self.is_safe)
     }
 
-    /// Accepts programs, an address that the user has typed, and the server's own pages.
-    /// `is_own_name` tells whether a host name is certain to be the server's, as any is with TLS.
+    /// Accepts programs, the server's own pages, and requests that change nothing and whose
+    /// response a browser hides from other sites. `is_own_name` tells whether a host name is
+    /// certain to be the server's, as any is with TLS.
     ///
     /// # Errors
-    /// If a page of another site may have caused the request.
+    /// If a page of another site may change or read something with the request.
     pub fn check(&self, is_own_name: impl Fn(&str) -> bool) -> Result<(), PageRejection> {
-        // Programs that follow a redirect send a Referer, and some name their own in general.
-        let referer = self.referer.filter(|_| self.is_browser());
-        let is_other_site = self.site.is_some_and(|site| site != b"none" && site != b"same-origin")
-            || [self.origin, referer].into_iter().flatten().any(|url| !self.is_own_url(url));
-        if is_other_site { Err(PageRejection::OtherSite) } else { self.check_host(is_own_name) }
-    }
-
-    /// The part of [`Sender::check`] that prevents DNS rebinding.
-    ///
-    /// # Errors
-    /// If a browser uses a host name that is not the server's.
-    pub fn check_host(&self, is_own_name: impl Fn(&str) -> bool) -> Result<(), PageRejection> {
-        let is_typed = self.site == Some(b"none") && self.is_get;
-        if self.is_browser() && !is_typed { self.expect_own_host(is_own_name) } else { Ok(()) }
+        // A reverse proxy may have replaced the host, so the browser's own verdict comes first.
+        let is_other_site = match self.site {
+            Some(site) => site != b"none" && site != b"same-origin",
+            None => self.origin.is_some_and(|origin| !self.is_own_origin(origin)),
+        };
+        // A WebSocket begins with a GET, but can carry any call.
+        if is_other_site && (!self.is_safe || self.is_upgrade) {
+            return Err(PageRejection::OtherSite);
+        }
+        // A browser that sends Sec-Fetch-Site uses localhost, or has verified the name with TLS.
+        let may_be_rebound = self.is_browser() && self.site.is_none();
+        if may_be_rebound { self.expect_own_host(is_own_name) } else { Ok(()) }
     }
 
     /// Like [`Sender::check`], but also rejects the server's own pages, and doubts all senders that
@@ -112,7 +113,7 @@ impl<'a> Sender<'a> {
     /// # Errors
     /// If any page may have caused the request.
     pub fn check_no_page(&self, is_own_name: impl Fn(&str) -> bool) -> Result<(), PageRejection> {
-        if self.origin.is_some() || self.referer.is_some() {
+        if self.origin.is_some() || self.has_referer {
             return Err(PageRejection::AnyPage);
         }
         if let Some(site) = self.site {
@@ -130,10 +131,10 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Whether a URL has the host and port of the request.
-    fn is_own_url(&self, url: &[u8]) -> bool {
-        let rest = url.strip_prefix(b"http://").or_else(|| url.strip_prefix(b"https://"));
-        let authority = rest.and_then(|rest| rest.split(|byte| *byte == b'/').next());
+    /// Whether an origin has the host and port of the request.
+    fn is_own_origin(&self, origin: &[u8]) -> bool {
+        let authority =
+            origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
         authority.is_some_and(|authority| authority.eq_ignore_ascii_case(self.authority))
     }
 
@@ -196,6 +197,15 @@ mod tests {
             ("GET", "any.example", "referer: http://balancer.example/health"),
             ("GET", "any.example", "user-agent: Mozilla/5.0 PowerShell/7"),
             ("POST", "any.example", "user-agent: Deno/2, accept-language: *"),
+            ("POST", "any.example", BROWSER),
+            // A reverse proxy has replaced the host, or has kept its own name.
+            ("POST", "10.0.0.1:2379", "origin: https://a.example, sec-fetch-site: same-origin"),
+            ("POST", "upstream", "origin: https://a.example, sec-fetch-site: same-origin"),
+            ("POST", "a.example", "origin: https://a.example, sec-fetch-site: same-origin"),
+            // Other sites cannot read the responses to these.
+            ("GET", "any.example", "sec-fetch-site: cross-site"),
+            ("GET", "10.0.0.1", "referer: http://site.example/, accept-language: en"),
+            ("OPTIONS", "10.0.0.1", "origin: http://site.example"),
         ] {
             let decisions = decisions(method, host, headers);
             assert!(matches!(decisions, [None, Some(_)]), "{headers}: {decisions:?}");
@@ -209,11 +219,10 @@ mod tests {
             ("POST", "origin: http://10.0.0.1:8080"),
             ("POST", "origin: http://10.0.0.1.site.example"),
             ("POST", "origin: null"),
-            ("OPTIONS", "origin: http://site.example"),
             ("GET", "origin: http://site.example, upgrade: websocket"),
-            ("GET", "referer: http://site.example/, accept-language: en"),
-            ("GET", "sec-fetch-site: cross-site"),
-            ("GET", "sec-fetch-site: same-site"),
+            ("GET", "sec-fetch-site: cross-site, upgrade: websocket"),
+            ("POST", "sec-fetch-site: cross-site"),
+            ("POST", "origin: http://10.0.0.1, sec-fetch-site: same-site"),
         ] {
             let expected = [Some(OtherSite), Some(AnyPage)];
             assert_eq!(decisions(method, "10.0.0.1", headers), expected, "{headers}");
@@ -232,7 +241,6 @@ mod tests {
                     "GET",
                     format!("origin: http://{host}, upgrade: websocket, user-agent: Mozilla/5"),
                 ),
-                ("GET", "sec-fetch-site: same-origin".to_owned()),
             ] {
                 assert_eq!(decisions(method, host, &headers)[0], Some(UnknownHost), "{headers}");
             }

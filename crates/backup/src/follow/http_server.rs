@@ -6,8 +6,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::http::Sender;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::CONTENT_TYPE;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -82,15 +81,12 @@ async fn respond(socket: TcpStream, status: Arc<Status>) {
 }
 
 fn handle_request<B>(request: &Request<B>, status: &Status) -> Response<String> {
-    let header = |name: &str| request.headers().get(name).map(HeaderValue::as_bytes);
-    let rejection = Sender::of(request.method().as_str(), None, header).check(|_| false).err();
-    let (code, content_type, body) = match (rejection, request.uri().path()) {
-        (Some(reason), _) => (StatusCode::FORBIDDEN, "text/plain", format!("{reason}\n")),
+    let (code, content_type, body) = match request.uri().path() {
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => {
             (StatusCode::METHOD_NOT_ALLOWED, "text/plain", "Use GET.\n".to_owned())
         }
-        (_, "/metrics") => (StatusCode::OK, prometheus::TEXT_FORMAT, status.render()),
-        (_, "/health") => {
+        "/metrics" => (StatusCode::OK, prometheus::TEXT_FORMAT, status.render()),
+        "/health" => {
             let unhealthy_reason = status.unhealthy_reason();
             let health = unhealthy_reason.is_none().to_string();
             let code = match unhealthy_reason {

@@ -43,7 +43,8 @@ impl Socket {
     ) -> Result<Self, ConnectFailure> {
         let plain_socket = match target {
             Target::Tcp(address) => {
-                let destination = Destination::new(Protocol::Grpc, address, timeout);
+                let destination =
+                    Destination::new(Protocol::Grpc, address, timeout).with_tls(tls.is_some());
                 Proxies::system().connect(destination).await.map(Plain::Tcp).map_err(dial_failure)
             }
             #[cfg(unix)]

@@ -72,7 +72,7 @@ impl<'a> Route<'a> {
     /// # Errors
     /// If the destination or the proxy is not reached, or the proxy opens no tunnel.
     pub async fn open(&self) -> io::Result<TcpStream> {
-        let Destination { protocol, address, time_limit, source } = self.destination;
+        let Destination { protocol, address, time_limit, source, .. } = self.destination;
         let Some(proxy) = self.proxy else {
             return connect_from(source, address, time_limit).await;
         };

@@ -79,6 +79,18 @@ fn no_form_of_a_url_shows_its_password() {
     }
 }
 
+#[test]
+fn an_invalid_url_is_ignored_only_if_another_cluster_would_be_noticed() {
+    let proxies = proxies(&[("HTTP_PROXY", "http://["), ("HTTPS_PROXY", "http://[")]);
+    let destination = |protocol| Destination::new(protocol, "m.test:1", PATIENCE);
+    let error = proxies.route(destination(Protocol::Grpc)).expect_err("a plaintext client");
+    assert!(error.to_string().contains("URL is invalid"), "{error}");
+    let with_tls = destination(Protocol::Grpc).with_tls(true);
+    for identified in [with_tls, destination(Protocol::Http), destination(Protocol::Https)] {
+        assert!(proxies.route(identified).expect("a route").proxy.is_none(), "{identified:?}");
+    }
+}
+
 /// Runs `serve` for each connection. Returns the port and the number of connections.
 async fn listen<F: Future<Output = io::Result<()>> + Send + 'static>(
     serve: impl Fn(TcpStream) -> F + Send + 'static,
@@ -168,8 +180,7 @@ async fn a_failing_proxy_is_named_and_never_bypassed() {
         listen(|mut stream| async move { stream.write_all(b"hello").await }).await;
     let member = format!("0.0.0.0:{member}");
     let (_socket, closed) = closed_port();
-    let mut cases =
-        vec![(format!("127.0.0.1:{closed}"), "refused"), ("http://[".to_owned(), "URL is invalid")];
+    let mut cases = vec![(format!("127.0.0.1:{closed}"), "refused")];
     for (response, then, reason) in [
         ("HTTP/1.1 407 s3cret\r\n\r\ns3cret", "wait", "status 407"),
         ("HTTP/1.1 401 No\r\n\r\n", "wait", "status 401: the user or password"),

@@ -90,7 +90,7 @@ pub async fn common_name_at(url: &str, timeout: Duration) -> io::Result<String> 
 async fn chain(url: &str, timeout: Duration) -> io::Result<Vec<Certificate>> {
     let address = url.trim_start_matches(SCHEME).split('/').next().unwrap_or_default();
     let proxies = Proxies::system();
-    let destination = Destination::new(Protocol::Grpc, address, timeout);
+    let destination = Destination::new(Protocol::Grpc, address, timeout).with_tls(true);
     let explain = |error| proxies.explain(Protocol::Grpc, address, error);
     let socket = proxies.connect(destination).await.map_err(explain)?;
     read_chain(socket, address).await.map_err(explain)

@@ -102,6 +102,14 @@ fn the_settings_of_deployment_tools_are_accepted() {
         ("a local port without TLS", format!("{MUTUAL_TLS} --listen-client-urls=http://127.0.0.1:2379,https://10.0.0.1:2379")),
         ("peers that change to TLS", format!("{plain} --peer-cert-file=DIR/server.crt --peer-key-file=DIR/server.key --peer-trusted-ca-file=DIR/ca.crt")),
         ("mTLS for metrics", format!("{plain} --listen-metrics-urls=https://0.0.0.0:2381 --cert-file=DIR/server.crt --key-file=DIR/server.key --trusted-ca-file=DIR/ca.crt")),
+        ("--client-cert-auth for metrics", format!("{plain} --listen-metrics-urls=https://0.0.0.0:2381 --cert-file=DIR/server.crt --key-file=DIR/server.key --trusted-ca-file=DIR/ca.crt --client-cert-auth")),
+        ("files beside a plain port", format!("{plain} --cert-file=DIR/server.crt --key-file=DIR/server.key --trusted-ca-file=DIR/ca.crt")),
+        ("auto TLS beside a plain port", format!("{plain} --auto-tls --peer-auto-tls")),
+        ("auto TLS beside a CA", format!("{MUTUAL_TLS} --auto-tls --cert-file= --key-file= --client-cert-auth=false")),
+        ("peers with public certificates", format!("{MUTUAL_TLS} --peer-trusted-ca-file= --peer-cert-allowed-hostname=a.example")),
+        ("the variables of clients", format!("{plain} ETCD_CA_FILE=a ETCD_CERTFILE=b ETCD_KEYFILE=c")),
+        ("options without effect", format!("{plain} --bcrypt-cost=2 --auth-token-ttl=60 --auth-token=jwt,priv-key=DIR/server.key,sign-method=ES256,x=y")),
+        ("OpenShift", format!("{MUTUAL_TLS} --feature-gates=InitialCorruptCheck=true,NonBlockingDefrag=true")),
         ("a template with TLS off", format!("{plain} --client-cert-auth=false --trusted-ca-file= --peer-cert-allowed-cn= --cipher-suites={suites}")),
     ];
     for (tool, line) in lines {
@@ -121,6 +129,7 @@ fn the_settings_of_deployment_tools_are_accepted() {
         ("Debian's unit", MUTUAL_TLS_FILE.to_owned(), "ETCD_NAME=host ETCD_DATA_DIR=/var/lib/etcd/default"),
         ("an image's defaults", MUTUAL_TLS_FILE.to_owned(), "ETCD_CLIENT_CERT_AUTH=false ETCD_AUTO_TLS=false"),
         ("flags that repeat the file", MUTUAL_TLS_FILE.to_owned(), "--client-cert-auth --data-dir=DIR/data/"),
+        ("flags that the file overrides", MUTUAL_TLS_FILE.to_owned(), "--data-dir=DIR/other --cert-file=a --trusted-ca-file=b --tls-min-version=TLS1.3 --auth-token=jwt"),
         ("keys of old releases", MUTUAL_TLS_FILE.replace("*files", old_keys), ""),
     ];
     for (tool, text, line) in files {
@@ -140,7 +149,7 @@ fn a_restriction_that_no_port_enforces_is_refused_with_the_flag_to_change() {
         ["--P-client-cert-auth", "--SIDE-crl-file=DIR/a", "--SIDE-cert-allowed-hostname=a"];
     let causes =
         [(PLAIN, "--listen-SIDE-urls"), (AUTO, "--P-cert-file"), (NO_CA, "--P-trusted-ca")];
-    let mut cases = vec![(AUTO, "--P-trusted-ca-file=DIR/ca.crt", "--P-cert-file")];
+    let mut cases = Vec::new();
     for (cause, step) in causes {
         cases.extend(restrictions.map(|restriction| (cause, restriction, step)));
     }
@@ -156,15 +165,43 @@ fn a_restriction_that_no_port_enforces_is_refused_with_the_flag_to_change() {
             assert_eq!(host.refusal(&line), refusal);
         }
     }
-    for flag in ["--cert-file=a --key-file=b", "--auto-tls", "--trusted-ca-file=a"] {
-        for line in [flag.to_owned(), as_variables(flag)] {
-            assert!(host.refusal(&line).contains("no URL in --listen-client-urls"), "{line}");
-        }
+}
+
+#[test]
+fn an_ignored_directory_stops_only_a_member_that_would_miss_its_data() {
+    let host = Host::new();
+    fs::create_dir_all(host.0.join("used/member/wal")).expect("a directory");
+    let segment = "used/member/wal/0000000000000000-0000000000000000.wal";
+    fs::write(host.0.join(segment), "").expect("a WAL");
+    for (text, line, is_refused) in [
+        ("name: a", "--data-dir=DIR/new", true),
+        ("name: a", "ETCD_DATA_DIR=DIR/used", true),
+        ("data-dir: DIR/new", "--data-dir=DIR/used", true),
+        ("data-dir: DIR/new", "--wal-dir=DIR/used/member/wal", true),
+        ("data-dir: DIR/new", "ETCD_DATA_DIR=DIR/used", false),
+        ("data-dir: DIR/new", "--data-dir=DIR/other --wal-dir=DIR/wal", false),
+        ("data-dir: DIR/used", "--data-dir=DIR/new --wal-dir=DIR/wal", false),
+        ("wal-dir: DIR/used/member/wal", "--data-dir=DIR/new", false),
+    ] {
+        let refusal = host.refusal_with_file(text, line);
+        assert_eq!(refusal.contains("would be ignored"), is_refused, "{text} {line}: {refusal}");
     }
 }
 
 #[test]
-fn no_critical_setting_is_ignored_beside_a_file_or_under_a_wrong_name() {
+fn only_a_needed_setting_is_refused_beside_a_file_or_under_a_wrong_name() {
+    let needed = [
+        "data-dir",
+        "access-log",
+        "client-cert-auth",
+        "client-crl-file",
+        "client-cert-allowed-cn",
+        "client-cert-allowed-hostname",
+        "peer-client-cert-auth",
+        "peer-crl-file",
+        "peer-cert-allowed-cn",
+        "peer-cert-allowed-hostname",
+    ];
     let host = Host::new();
     for setting in settings::all().filter(|setting| setting.is_critical()) {
         let value = match (setting.kind, setting.default) {
@@ -194,14 +231,14 @@ fn no_critical_setting_is_ignored_beside_a_file_or_under_a_wrong_name() {
             refusals.push(host.refusal(&format!("{variable}={value}")));
         }
         assert!(
-            refusals.iter().all(|text| text.contains("would be ignored")),
+            refusals.iter().all(|text| text.contains("would be ignored") == needed.contains(&name)),
             "{name}: {refusals:?}"
         );
     }
 }
 
 #[test]
-fn no_critical_key_is_ignored_in_a_wrong_place() {
+fn no_needed_key_is_ignored_in_a_wrong_place() {
     let host = Host::new();
     #[rustfmt::skip]
     let cases = [
@@ -212,17 +249,16 @@ fn no_critical_key_is_ignored_in_a_wrong_place() {
         ("peer-transport-securty: {ca-file: a}", "peer-transport-security.trusted-ca-file"),
         ("tls: {client-cert-auth: true}", ".client-cert-auth"),
         ("peer-transport-security: {peer-cert-allowed-cn: a}", "peer-transport-security.allowed-cn"),
-        ("client-transport-security: {tls-min-version: TLS1.3}", "as tls-min-version"),
         ("client-transport-security: {crl-file: a}\nclient-transport-security: {key-file: b}", "occurs again"),
         ("peer-client-cert-auth: true\npeer-transport-security: {client-cert-auth: false}", "overrides"),
         ("ClientTLSInfo: {TrustedCAFile: a}", "client-transport-security.trusted-ca-file"),
         ("PeerTLSInfo: {AllowedCNs: [a]}", "peer-transport-security.allowed-cn"),
-        ("PeerTLSInfo: {MinVersion: 772}", "as tls-min-version"),
-        ("HostWhitelist: {a: {}}", "as host-whitelist"),
+        ("enable-grpc-gatewy: false\nlisten-client-http-urls: http://0.0.0.0:1", "as enable-grpc-gateway"),
         ("datadir: a", "as data-dir"),
     ];
+    let urls = "listen-client-urls: https://0.0.0.0:2379\nlisten-peer-urls: https://0.0.0.0:2380";
     for (text, expected) in cases {
-        let refusal = host.refusal_with_file(text, "");
+        let refusal = host.refusal_with_file(&format!("{text}\n{urls}"), "");
         assert!(
             refusal.contains("would be ignored") && refusal.contains(expected),
             "{text}: {refusal}"
@@ -238,7 +274,7 @@ fn a_remote_member_is_judged_only_by_what_its_command_line_shows() {
     assert_eq!(check(&format!("{former} {MUTUAL_TLS}")), []);
     assert!(errors(check("--enable-v2")).contains("the v2 API is gone"));
     let revisions = "--auto-compaction-mode=revision --auto-compaction-retention=5m";
-    assert!(errors(check(&format!("{MUTUAL_TLS} {revisions}"))).contains("is a duration"));
+    assert_eq!(check(&format!("{MUTUAL_TLS} {revisions}")), []);
     for line in ["", "--client-cert-auth", &format!("{MUTUAL_TLS} --config-file=/dev/zero")] {
         assert!(matches!(&check(line)[..], [only] if !only.stops_start), "{line}");
     }

@@ -50,8 +50,9 @@ fn booleans_and_durations_have_many_forms() {
     for text in ["100000000", "1e8", "\"100000000\""] {
         check(&format!("warning-apply-duration: {text}"), "warning-apply-duration=100000000ns");
     }
-    let error = read(b"corrupt-check-time: 300").expect_err("seconds are meant");
-    assert!(error.contains("would be nanoseconds"), "{error}");
+    let (config, diagnostics) = configuration("corrupt-check-time: 300").expect("as in etcd");
+    assert_eq!(config.corrupt_check_time.as_nanos(), 300);
+    assert!(diagnostics.contains("counts 300 as nanoseconds"), "{diagnostics}");
     check("warning-apply-duration: 100ms", "warning-apply-duration=100ms");
     check_rejected(
         "warning-apply-duration: 5 s",
@@ -329,15 +330,15 @@ advertise-client-urls: https://127.0.0.1:1",
 
 #[test]
 fn a_restriction_is_never_dropped_silently() {
-    let text = "PeerTLSInfo: {MinVersion: 772}\ntls-min-version: TLS1.3";
-    assert!(configuration(text).expect(text).1.contains("has no effect, as in etcd"));
+    for text in ["PeerTLSInfo: {MinVersion: 772}", "CORS: {'https://a': {}}"] {
+        assert!(configuration(text).expect(text).1.contains("has no effect, as in etcd"));
+    }
     for (text, expected) in [
         ("PeerTLSInfo: {CRLFile: a}\npeer-crl-file: b", "contradicts"),
         ("PeerTLSInfo: {AllowedCN: a}\npeer-transport-security: {allowed-cn: [b]}", "contradicts"),
         ("PeerTLSInfo: {CipherSuites: [1]}", "none of these cipher suites is known"),
         ("PeerTLSInfo: {CipherSuites: [47]}\npeer-auto-tls: true", "is weak"),
         ("PeerTLSInfo: {CipherSuites: [47]}\ncipher-suites: [TLS_AES_128_GCM_SHA256]", "already"),
-        ("CORS: {'https://a': {}}", "would be ignored"),
         ("PeerTLSInfo: a", "must be a section"),
     ] {
         let error = configuration(text).expect_err(text);

@@ -1,4 +1,4 @@
-//! Finds the values in a file that are not applied, so that a critical one stops the start.
+//! Finds the values in a file that are not applied, so that a needed one stops the start.
 
 use std::rc::Rc;
 
@@ -55,18 +55,27 @@ impl Contents {
         self.add_unread(meanings, key, node.line, "it is no setting");
     }
 
-    /// Rejects each critical value that is not in effect. `root` has the entries that were read,
-    /// and `text` is the whole file.
+    /// Rejects each needed value that is not in effect, and warns of other critical ones. `root`
+    /// has the entries that were read, and `text` is the whole file.
     pub(super) fn reject_unread(&mut self, root: &[(String, Rc<Node>)], text: &str) {
         let mut errors = Vec::new();
-        let is_lost = |given: &Given| unapplied::is_lost(given.setting, &given.text, &self.values);
+        let mut warnings = Vec::new();
+        let is_needed = |given: &Given| unapplied::is_needed(given, &self.values);
+        // These have caused a warning already.
         for Unread { meanings, reason } in &self.unread {
-            if let Some(first) = meanings.first().filter(|_| meanings.iter().all(is_lost)) {
+            if let Some(first) = meanings.first().filter(|_| meanings.iter().all(is_needed)) {
                 errors.extend(unapplied::in_file(first, reason));
             }
         }
-        let overridden = self.values.0.iter().filter(|given| is_lost(given));
-        errors.extend(overridden.filter_map(|given| unapplied::in_file(given, OVERRIDDEN)));
+        let mut report = |given: &Given, reason: &str| {
+            if unapplied::is_lost(given, &self.values) {
+                let messages = if is_needed(given) { &mut errors } else { &mut warnings };
+                messages.extend(unapplied::in_file(given, reason));
+            }
+        };
+        for given in &self.values.0 {
+            report(given, OVERRIDDEN);
+        }
 
         // A repeated key replaces a value on purpose, but a repeated section also drops the keys
         // that only the first one has.
@@ -77,8 +86,8 @@ impl Contents {
                 if let Source::File { line, .. } = &mut given.source {
                     *line += first_line - 1;
                 }
-                if self.values.non_empty(given.setting).is_none() && is_lost(&given) {
-                    errors.extend(unapplied::in_file(&given, reason));
+                if self.values.non_empty(given.setting).is_none() {
+                    report(&given, reason);
                 }
             }
         };
@@ -97,6 +106,9 @@ impl Contents {
         }
         for error in errors {
             self.add_error(&error);
+        }
+        for warning in warnings {
+            self.add_warning(super::shorten(&warning));
         }
     }
 }

@@ -11,7 +11,7 @@ use super::yaml::{Node, Value};
 use crate::commandline;
 use crate::size;
 
-/// The shortest duration that may be written without a unit, apart from 0.
+/// A smaller number as a duration is probably not meant as nanoseconds.
 const NANOS_MIN: i128 = 100_000;
 
 const EXPECTED_RULES: &str =
@@ -57,12 +57,6 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
             number.ok_or_else(type_error)?.to_string()
         }
         Kind::Duration => match parse_integer(&text) {
-            // DIFF(etcd): etcd accepts such a number, whose author has another unit in mind.
-            Some(1..NANOS_MIN) => {
-                return Err(format!(
-                    "{text:?} would be nanoseconds; add a unit, as in {text}s, or write the duration in nanoseconds"
-                ));
-            }
             Some(nanos) => format!("{nanos}ns"),
             None => text.clone(),
         },
@@ -82,6 +76,12 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
         _ => type_error(),
     })?;
     Ok(Some(value))
+}
+
+/// The number that is given for a duration, if its author probably has another unit in mind.
+pub(super) fn few_nanoseconds(flag: &Declaration, node: &Node) -> Option<i128> {
+    let text = scalar(node).filter(|_| flag.kind == Kind::Duration)?;
+    parse_integer(text).filter(|nanos| (1..NANOS_MIN).contains(nanos))
 }
 
 /// Formats a list of allowed names. It is a JSON array if a comma-separated list would change a

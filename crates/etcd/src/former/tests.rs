@@ -54,7 +54,7 @@ fn warnings(options: &Options) -> Vec<&Diagnostic> {
 }
 
 #[test]
-fn a_former_name_has_the_effect_of_its_successor_and_must_agree_with_it() {
+fn a_former_name_has_the_effect_of_its_successor_and_yields_to_it() {
     for former in &former::ALL {
         let Declaration { name, kind, sources, .. } = former.declaration;
         let prefix = match former.successor {
@@ -86,7 +86,10 @@ fn a_former_name_has_the_effect_of_its_successor_and_must_agree_with_it() {
                 let present_way = if way == Way::Key { way } else { Way::Flag };
                 let contradicts = |text: &str| {
                     let options = read(&[(way, &old), (present_way, &format!("{prefix}{text}"))]);
-                    options.validation_error.is_some_and(|error| error.contains("contradicts"))
+                    let alone = read(&[(present_way, &format!("{prefix}{text}"))]);
+                    assert_eq!(options.config, alone.config, "{way:?} {old}");
+                    assert_eq!(options.validation_error, alone.validation_error, "{way:?} {old}");
+                    format!("{:?}", warnings(&options)).contains("contradicts")
                 };
                 assert!(!contradicts(same) && contradicts(other), "{way:?} {old}");
             }
@@ -116,6 +119,10 @@ fn a_setting_whose_subject_is_gone_is_refused_only_if_it_asks_for_it() {
     let harmless = "enable-v2=false experimental-enable-v2v3= discovery= discovery-proxy=http://a \
         proxy=off proxy-failure-wait=1 proxy-refresh-interval=30000 proxy-dial-timeout=1000 \
         proxy-write-timeout=5000 proxy-read-timeout=0";
+    let scratch = Scratch::new("former-data");
+    fs::create_dir_all(scratch.join("member/wal")).expect("a directory");
+    fs::write(scratch.join("member/wal/0000000000000000-0000000000000000.wal"), "").expect("a WAL");
+    let with_data = format!("data-dir={}", scratch.path().display());
     for way in WAYS {
         let options = read(&harmless.split(' ').map(|text| (way, text)).collect::<Vec<_>>());
         assert!(options.validation_error.is_none() && warnings(&options).is_empty(), "{options:?}");
@@ -123,14 +130,24 @@ fn a_setting_whose_subject_is_gone_is_refused_only_if_it_asks_for_it() {
             ("proxy=on", "the v2 proxy is gone"),
             ("proxy=readonly", "the v2 proxy is gone"),
             ("discovery=https://a/secret", "v2 discovery is gone"),
-            ("experimental-enable-v2v3=a/", "the v2 API is gone"),
         ] {
             let error = read(&[(way, assignment)]).validation_error.expect(assignment);
             assert!(error.contains(cause) && !error.contains("/secret"), "{error}");
+            for cluster in ["initial-cluster=default=http://a:1", &with_data] {
+                let options = read(&[(way, assignment), (way, cluster)]);
+                assert_eq!(options.validation_error.is_some(), way == Way::Flag, "{assignment}");
+                assert!(!format!("{:?}", warnings(&options)).contains("/secret"));
+            }
         }
-        let options = read(&[(way, "enable-v2=true")]);
-        assert_eq!(options.validation_error.is_some(), way == Way::Flag);
-        assert_eq!(warnings(&options).len(), usize::from(way != Way::Flag));
+        for assignment in ["enable-v2=true", "experimental-enable-v2v3=a/"] {
+            let options = read(&[(way, assignment)]);
+            assert_eq!(options.validation_error.is_some(), way == Way::Flag);
+            assert_eq!(warnings(&options).len(), usize::from(way != Way::Flag));
+        }
+    }
+    for way in [Way::Variable, Way::Key] {
+        let options = read(&[(way, "proxy=http://another-programs-setting:3128")]);
+        assert!(options.validation_error.is_none() && warnings(&options).len() == 1, "{options:?}");
     }
     assert_eq!(read(&[(Way::Flag, "discovery-fallback=proxy")]).validation_error, None);
 }

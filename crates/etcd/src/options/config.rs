@@ -40,7 +40,7 @@ pub(super) fn read(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Result
         diagnostics,
         default_host::find,
     );
-    config.discovery = discovery::read(values)?;
+    config.discovery = discovery::read(values, diagnostics)?;
     // The allowed origins are `*` or URLs.
     if let Ok(origins) = Url::parse_list(values.text(&table::CORS)) {
         config.cors = origins.iter().map(ToString::to_string).collect();
@@ -56,6 +56,7 @@ pub(super) fn read(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Result
     let gates: Vec<&str> = values.all(&table::FEATURE_GATES).collect();
     config.feature_gates.set(&gates.join(","))?;
     validate(values, &config)?;
+    diagnostics.extend(likely_mistakes(values).into_iter().map(Diagnostic::Warning));
     Ok(config.with_defaults())
 }
 
@@ -142,18 +143,11 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
             format!("error parsing CompactionRetention: {reason}{}", advice.unwrap_or_default())
         })?),
     };
-    match amount {
-        Some(0) => Ok(None),
-        Some(amount @ 1..) if is_periodic => {
-            Ok(Some(AutoCompaction::Periodic(Duration::from_nanos(amount.unsigned_abs()))))
-        }
-        Some(amount @ 1..) if number.is_some() => Ok(Some(AutoCompaction::Revision(amount))),
-        // DIFF(etcd): etcd retains a revision for each nanosecond, and so never compacts.
-        Some(1..) => Err(format!(
-            "--auto-compaction-retention={retention} is a duration, but --auto-compaction-mode=revision needs a number of revisions; give one, or use the mode periodic"
-        )),
-        _ => Err(format!("error parsing CompactionRetention: {retention:?} is out of range")),
-    }
+    // As in etcd, a duration in the mode `revision` retains a revision for each nanosecond.
+    Ok(amount.filter(|amount| *amount > 0).map(|amount| match is_periodic {
+        true => AutoCompaction::Periodic(Duration::from_nanos(amount.unsigned_abs())),
+        false => AutoCompaction::Revision(amount),
+    }))
 }
 
 /// Validates the raw values first, and then the resulting configuration.
@@ -173,7 +167,11 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
         let formatted = go::duration(nanos);
         return Err(format!("--compact-hash-check-time must be >0 (set to {formatted})"));
     }
-    check_signs(values)?;
+    // A negative value would turn one of our protections off.
+    let mut own_settings = settings::all().filter(|setting| !setting.is_in_etcd);
+    if let Some(error) = own_settings.find_map(|setting| negative_value(values, setting)) {
+        return Err(error);
+    }
     let client_io_threads = config.front_door_threads;
     let max_threads = Config::FRONT_DOOR_THREADS_MAX;
     if client_io_threads > max_threads {
@@ -184,26 +182,37 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
     config.validate()
 }
 
-/// Rejects negative durations and limits.
+/// Describes the values with which etcd starts, although they cannot mean what they say.
 ///
-/// DIFF(etcd): for etcd, such a value means the default or "off", or causes a panic later.
-fn check_signs(values: &Values) -> Result<(), String> {
+/// DIFF(etcd): a negative value counts as 0. For etcd, it may also cause a busy loop or a panic.
+pub(crate) fn likely_mistakes(values: &Values) -> Vec<String> {
     // A negative quota turns the quota off.
-    for setting in settings::all().filter(|setting| !setting.is(&table::QUOTA_BACKEND_BYTES)) {
-        let text = values.text(setting);
-        let is_negative = match setting.kind {
-            Kind::Duration => go::parse_duration(text).is_ok_and(i64::is_negative),
-            Kind::Int => go::parse_int(text, 0).is_ok_and(i64::is_negative),
-            _ => false,
-        };
-        if is_negative {
-            let Declaration { name, default, .. } = setting;
-            return Err(format!(
-                "--{name} is negative (set to {text}); correct it, or remove it to use {default}"
-            ));
-        }
+    let settings = settings::all().filter(|setting| !setting.is(&table::QUOTA_BACKEND_BYTES));
+    let mut mistakes: Vec<_> =
+        settings.filter_map(|setting| negative_value(values, setting)).collect();
+    let retention = values.text(&table::AUTO_COMPACTION_RETENTION);
+    if values.text(&table::AUTO_COMPACTION_MODE) == "revision"
+        && go::parse_duration(retention).is_ok_and(i64::is_positive)
+    {
+        mistakes.push(format!(
+            "--auto-compaction-retention={retention} is a duration, so nothing is compacted: --auto-compaction-mode=revision needs a number of revisions; give one, or use the mode periodic"
+        ));
     }
-    Ok(())
+    mistakes
+}
+
+/// Describes the value of a duration or a limit, if it is negative.
+fn negative_value(values: &Values, setting: &Declaration) -> Option<String> {
+    let Declaration { name, default, kind, .. } = setting;
+    let text = values.text(setting);
+    let is_negative = if *kind == Kind::Duration || setting.is(&table::AUTO_COMPACTION_RETENTION) {
+        go::parse_duration(text).is_ok_and(i64::is_negative)
+    } else {
+        *kind == Kind::Int && go::parse_int(text, 0).is_ok_and(i64::is_negative)
+    };
+    is_negative.then(|| {
+        format!("--{name} is negative (set to {text}); correct it, or remove it to use {default}")
+    })
 }
 
 /// Rejects what would silently leave a protection off. The server checks the values themselves.

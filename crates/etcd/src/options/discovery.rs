@@ -3,7 +3,12 @@
 use server::{Discovery, DiscoveryLogin, DiscoveryService, tls};
 use settings::{Declaration, Values, table};
 
-pub(super) fn read(values: &Values) -> Result<Option<Discovery>, String> {
+use crate::diagnostic::Diagnostic;
+
+pub(super) fn read(
+    values: &Values,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<Option<Discovery>, String> {
     let methods: [&Declaration; 3] =
         [&table::INITIAL_CLUSTER, &table::DISCOVERY_ENDPOINTS, &table::DISCOVERY_SRV];
     if methods.iter().filter(|method| values.is_changed(method)).count() > 1 {
@@ -17,7 +22,7 @@ pub(super) fn read(values: &Values) -> Result<Option<Discovery>, String> {
         return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
     }
     if has_token {
-        return Ok(Some(Discovery::Service(Box::new(service(values)?))));
+        return Ok(Some(Discovery::Service(Box::new(service(values, diagnostics)?))));
     }
     if !values.is_changed(&table::DISCOVERY_SRV) {
         return Ok(None);
@@ -28,7 +33,7 @@ pub(super) fn read(values: &Values) -> Result<Option<Discovery>, String> {
     }))
 }
 
-fn service(values: &Values) -> Result<DiscoveryService, String> {
+fn service(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Result<DiscoveryService, String> {
     let endpoints = values.text(&table::DISCOVERY_ENDPOINTS);
     if endpoints.split(',').any(|endpoint| endpoint.trim().is_empty()) {
         return Err("--discovery-endpoints must not contain empty endpoints".to_owned());
@@ -41,7 +46,7 @@ fn service(values: &Values) -> Result<DiscoveryService, String> {
     service.keepalive_time = values.get(&table::DISCOVERY_KEEPALIVE_TIME);
     service.keepalive_timeout = values.get(&table::DISCOVERY_KEEPALIVE_TIMEOUT);
     service.tls = tls(values);
-    service.login = credentials(values)?;
+    service.login = credentials(values, diagnostics);
     Ok(service)
 }
 
@@ -58,20 +63,23 @@ fn tls(values: &Values) -> Option<tls::Options> {
     if is_plaintext { None } else { Some(options) }
 }
 
-/// DIFF(etcd): etcd ignores a user without a password, and a password without a user.
-fn credentials(values: &Values) -> Result<Option<DiscoveryLogin>, String> {
+/// As in etcd, half a login is none.
+fn credentials(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Option<DiscoveryLogin> {
     if let Some(token) = values.get(&table::DISCOVERY_AUTH_TOKEN) {
-        return Ok(Some(DiscoveryLogin::Token(token)));
+        return Some(DiscoveryLogin::Token(token));
     }
     let login = match (values.get(&table::DISCOVERY_USER), values.get(&table::DISCOVERY_PASSWORD)) {
-        (None, None) => return Ok(None),
+        (None, None) => return None,
         (Some(user), Some(password)) => Some((user, password)),
         (Some(user), None) => {
             user.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
         }
         (None, Some(_)) => None,
     };
-    let (user, password) =
-        login.ok_or("both --discovery-user and --discovery-password must be set, or neither")?;
-    Ok(Some(DiscoveryLogin::Password(user, password)))
+    if login.is_none() {
+        let text =
+            "discovery uses no login unless both --discovery-user and --discovery-password are set";
+        diagnostics.push(Diagnostic::Warning(text.to_owned()));
+    }
+    login.map(|(user, password)| DiscoveryLogin::Password(user, password))
 }

@@ -50,6 +50,11 @@ pub(super) fn merge(
                     source: Source::Variable,
                 });
             }
+            // etcd 3.7 does not know this name, so another program may use it.
+            Err(_) if settings::former::find(flag.name).is_some() => {
+                let text = format!("{name} has no effect: expected {}", flag.expected());
+                diagnostics.push(Diagnostic::Warning(text));
+            }
             Err(reason) => {
                 let expected = flag.expected();
                 errors.push(format!(

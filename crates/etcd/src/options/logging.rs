@@ -57,12 +57,15 @@ pub(super) fn access_log(values: &Values) -> Result<Option<AccessLogFile>, Strin
 }
 
 pub(super) fn uses_journal(values: &Values) -> bool {
-    values.get(&table::LOG_OUTPUTS).iter().any(|output| output.eq_ignore_ascii_case(JOURNAL))
+    values.get(&table::LOG_OUTPUTS).iter().any(|text| output(text).is_none())
 }
 
 /// `None` for the journal, which is opened separately.
 fn output(text: &str) -> Option<Output> {
-    match text.to_ascii_lowercase().as_str() {
+    let name = text.to_ascii_lowercase();
+    // DIFF(etcd): only RKE2's etcd has the scheme `nonblock`. No output blocks here.
+    let stream = name.strip_prefix("nonblock:").and_then(|rest| rest.split('?').next());
+    match stream.unwrap_or(&name) {
         JOURNAL => None,
         "default" | "stderr" => Some(Output::Stderr),
         "stdout" => Some(Output::Stdout),

@@ -120,16 +120,22 @@ fn numbers_beyond_what_is_used_are_the_largest_one() {
 }
 
 #[test]
-fn only_the_quota_may_be_negative() {
+fn a_negative_value_with_which_etcd_starts_counts_as_zero() {
     for setting in settings::flags() {
         let value = match setting.kind {
             settings::Kind::Duration => "-1s",
             settings::Kind::Int => "-1",
             _ => continue,
         };
-        let text = rejection(&format!("--{}={value}", setting.name));
-        let is_quota = setting.is(&table::QUOTA_BACKEND_BYTES);
-        assert_eq!(text.contains(setting.name), !is_quota, "{}: {text}", setting.name);
+        let name = setting.name;
+        let options = run(&format!("--{name}={value}"), &[]).expect("options");
+        let is_refused = !setting.is_in_etcd || setting.is(&table::COMPACT_HASH_CHECK_TIME);
+        assert_eq!(options.validation_error.is_some(), is_refused, "{name}");
+        if !is_refused && !setting.is(&table::QUOTA_BACKEND_BYTES) {
+            let zero = run(&format!("--{name}=0"), &[]).expect("options");
+            assert_eq!(options.config, zero.config, "{name}");
+            assert!(format!("{:?}", options.diagnostics).contains("is negative"), "{name}");
+        }
     }
 }
 
@@ -206,7 +212,8 @@ fn the_discovery_user_may_include_the_password() {
     assert_eq!(expected_text.as_deref(), Some("--discovery-user=u:(secret)"));
     for half in ["--discovery-user=u", "--discovery-password=p"] {
         let line = format!("--discovery-token=t --discovery-endpoints=a:1 {half}");
-        assert!(rejection(&line).starts_with("both --discovery-user and"), "{half}");
+        let discovery = run(&line, &[]).expect("options").config.discovery;
+        assert!(matches!(discovery, Some(Discovery::Service(it)) if it.login.is_none()), "{half}");
     }
 }
 
@@ -238,6 +245,8 @@ fn outputs_of_the_log() {
     };
     let file = |path: &str| Output::File(PathBuf::from(path));
     assert_eq!(outputs("--log-outputs="), [Output::Stderr]);
+    let line = "--log-outputs=nonblock:stderr,nonblock:stdout?a=b";
+    assert_eq!(outputs(line), [Output::Stderr, Output::Stdout]);
     let line = "--log-outputs=default,STDERR,stdout,a.log,file:///b.log,a.log";
     assert_eq!(outputs(line), [Output::Stderr, Output::Stdout, file("a.log"), file("/b.log")]);
     let line = "--log-outputs=stdout,a.log --enable-log-rotation --log-rotation-config-json={\"MaxSize\":1,\"compress\":true,\"maxage\":null,\"filename\":\"x\"}";
@@ -350,11 +359,17 @@ fn retention_is_hours_a_duration_or_revisions() {
             "7d",
             "error parsing CompactionRetention: time: unknown unit \"d\" in duration \"7d\"; write the days as hours: 168h",
         ),
-        ("-1h", "error parsing CompactionRetention: \"-1h\" is out of range"),
-        ("9999999999", "error parsing CompactionRetention: \"9999999999\" is out of range"),
     ] {
         assert_eq!(rejection(&format!("--auto-compaction-retention={retention}")), expected);
     }
-    let line = "--auto-compaction-mode=revision --auto-compaction-retention=5m";
-    assert!(rejection(line).contains("needs a number of revisions"));
+    for (flags, expected, warning) in [
+        ("=5m --auto-compaction-mode=revision", Some(300_000_000_000), "nothing is compacted"),
+        ("=-1h", None, "is negative"),
+        ("=9999999999", None, ""),
+    ] {
+        let options = run(&format!("--auto-compaction-retention{flags}"), &[]).expect("options");
+        assert_eq!(options.validation_error, None, "{flags}");
+        assert_eq!(options.config.auto_compaction, expected.map(AutoCompaction::Revision));
+        assert!(format!("{:?}", options.diagnostics).contains(warning), "{flags}");
+    }
 }

@@ -171,8 +171,7 @@ fn settings_that_have_no_effect_are_named() {
     assert!(!end.log().contains("these are ignored"), "{}", end.log());
     let launch =
         launch.flags(&["--self-heal", "--discovery-password=hunter2"]).env("ETCD_NAME", "a");
-    let log = launch.end().log();
-    assert_contains(&log, "--discovery-password would be ignored");
+    let log = launch.start().terminate().log();
     assert_contains(&log, "these are ignored: ETCD_NAME, --discovery-password, --self-heal;");
     assert!(!log.contains("hunter2"), "{log}");
 }

@@ -33,6 +33,18 @@ fn make_pipe(path: &Path) {
 }
 
 #[test]
+fn a_change_may_keep_a_mistake_of_the_start_but_adds_none() {
+    let scratch = Scratch::new("live-mistakes");
+    let flags = ["--auto-compaction-mode=revision", "--auto-compaction-retention=5m"];
+    let server = Launch::new(&scratch.data()).flags(&flags).start();
+    set(&server, &json!({"log-level": "warn"}));
+    for (name, value) in [("auto-compaction-retention", "1h"), ("warning-apply-duration", "-1s")] {
+        let (status, reason) = post(&server, &json!({"set": {name: value}}));
+        assert!(status == 400 && reason.contains(name), "{status} {reason}");
+    }
+}
+
+#[test]
 fn log_level_warnings_compaction_and_quota_change_without_a_restart() {
     let scratch = Scratch::new("live-settings");
     let mut server = logging(Launch::new(&scratch.data()), &scratch).start();

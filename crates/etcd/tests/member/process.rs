@@ -88,6 +88,17 @@ fn a_configuration_that_contradicts_itself_is_code_1() {
 }
 
 #[test]
+fn a_refused_setting_is_no_fatal_error() {
+    let scratch = Scratch::new("not-fatal");
+    for flag in ["--client-cert-auth", "--peer-cert-file=none", "--auth-token=jwt", "--join"] {
+        let end = Launch::new(&scratch.data()).flags(&[flag]).end();
+        assert_eq!(end.code(), 1, "{flag}");
+        let log = end.log();
+        assert!(log.contains("failed to start") && !log.contains(r#""level":"fatal""#), "{log}");
+    }
+}
+
+#[test]
 fn a_cluster_that_does_not_fit_its_member_is_rejected() {
     let scratch = Scratch::new("bootstrap");
     for (flags, expected) in [

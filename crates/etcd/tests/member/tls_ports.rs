@@ -68,6 +68,29 @@ fn one_port_serves_calls_endpoints_and_the_gateway() {
 }
 
 #[test]
+fn without_a_bundle_a_client_needs_an_allowed_name_from_one_of_the_systems_cas() {
+    let scratch = Scratch::new("tls-system");
+    let authority = Authority::new(&scratch);
+    authority.sign("server", 1);
+    authority.sign_for("allowed", 2, "a.example");
+    authority.sign_for("other", 3, "b.example");
+    let flags = authority.flags("");
+    let bundle = flags.iter().find_map(|flag| flag.strip_prefix("--trusted-ca-file="));
+    for (system_cas, is_trusted) in [(bundle.expect("a bundle"), true), ("/dev/null", false)] {
+        let launch = with(Launch::new(&scratch.data()), &flags[..2]).flags(&[
+            "--listen-client-urls=https://127.0.0.1:0",
+            "--client-cert-auth",
+            "--client-cert-allowed-hostname=a.example",
+        ]);
+        let server = launch.env("SSL_CERT_FILE", system_cas).start();
+        let is_served = [Some("allowed"), Some("other"), None]
+            .map(|name| authority.client(name, "http/1.1").get(&server.address, "/health").is_ok());
+        assert_eq!(is_served, [is_trusted, false, false]);
+        server.terminate();
+    }
+}
+
+#[test]
 fn one_address_may_serve_with_and_without_tls() {
     let scratch = Scratch::new("tls-both");
     let authority = Authority::new(&scratch);

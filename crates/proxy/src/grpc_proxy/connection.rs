@@ -170,16 +170,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         if !is_call {
             let method = http::Method::from_bytes(headers.method()).unwrap_or(http::Method::POST);
             let uri = http::Uri::try_from(headers.path()).unwrap_or_default();
-            let header = |name: &str| headers.find(name);
-            let sender = api::http::Sender::of(method.as_str(), Some(headers.authority()), header);
-            // Browsers use HTTP/2 only over TLS.
-            let rejection = http_handlers::reject_page(sender, true);
             let task = spawn_local(async move {
                 stream_handle.writable().await;
-                let response = match rejection {
-                    Some(rejection) => rejection,
-                    None => http_handlers::get(&proxy, &method, uri.path()).await,
-                };
+                let response = http_handlers::get(&proxy, &method, uri.path()).await;
                 stream_handle.send_http_response(response, method == http::Method::HEAD);
             });
             return task.abort_handle();

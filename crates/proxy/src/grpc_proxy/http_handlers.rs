@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use api::http::{ProxyEndpoint, Sender};
+use api::http::ProxyEndpoint;
 use api::service::Rpc;
 use bytes::Bytes;
 use client::Client;
@@ -31,12 +31,6 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time after which the next member is queried for its metrics. The last one has no limit.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Rejects the request of another site's page. With TLS, the browser has verified the host name.
-pub(super) fn reject_page(sender: Sender<'_>, is_secure: bool) -> Option<Response<Bytes>> {
-    let reason = sender.check(|_| is_secure).err()?;
-    Some(http_response(StatusCode::FORBIDDEN, TEXT, format!("{reason}\n")))
-}
 
 pub(super) async fn get(proxy: &Proxy, method: &Method, path: &str) -> Response<Bytes> {
     let members = &proxy.members;

@@ -6,8 +6,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use api::http::Sender;
-use http::HeaderValue;
 use http_body_util::Full;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -117,12 +115,7 @@ impl Port {
         let socket = TokioIo::new(tokio::io::join(initial_bytes.chain(reader), writer));
         let service = hyper::service::service_fn(|request| async move {
             let (head, _) = http::Request::into_parts(request);
-            let header = |name: &str| head.headers.get(name).map(HeaderValue::as_bytes);
-            let sender = Sender::of(head.method.as_str(), None, header);
-            let response = match http_handlers::reject_page(sender, self.acceptor.is_some()) {
-                Some(rejection) => rejection,
-                None => http_handlers::get(&self.proxy, &head.method, head.uri.path()).await,
-            };
+            let response = http_handlers::get(&self.proxy, &head.method, head.uri.path()).await;
             Ok::<_, Infallible>(response.map(Full::new))
         });
         let serving = http1::Builder::new()

@@ -15,9 +15,10 @@ pub(super) fn read(input: &Input) -> Result<(Option<Acceptor>, Option<Options>),
     Ok((for_clients(input, &base_options)?, for_members(input, &base_options)?))
 }
 
-/// Rejects flags that would be ignored.
+/// Rejects a restriction of clients that would be ignored, and warns of other flags without effect.
 ///
-/// DIFF(etcd): etcd starts with them.
+/// DIFF(etcd): with a CRL but no CA bundle, etcd starts, and admits the holders of revoked
+/// certificates.
 fn check_enforcement(input: &Input) -> Result<(), String> {
     let is_given = |name: &str| flags::text(input, name).is_some();
     if is_given("client-crl-file") && !is_given("trusted-ca-file") {
@@ -30,12 +31,12 @@ fn check_enforcement(input: &Input) -> Result<(), String> {
     }
     let is_plaintext = |endpoint: &String| endpoint.to_ascii_lowercase().starts_with("http://");
     let has_no_tls = !is_given("discovery-srv") && input.list("endpoints").iter().all(is_plaintext);
-    match ["cacert", "cert", "key"].into_iter().find(|name| is_given(name)) {
-        Some(name) if has_no_tls => Err(format!(
-            "--{name} would be ignored, because no URL in --endpoints has TLS; use https:// there, or remove it"
-        )),
-        _ => Ok(()),
+    if has_no_tls
+        && let Some(name) = ["cacert", "cert", "key"].into_iter().find(|name| is_given(name))
+    {
+        warn!("--{name} has no effect, because no URL in --endpoints has TLS");
     }
+    Ok(())
 }
 
 /// Warns now and daily about certificates that expire soon, and renews that of `--auto-tls`.

@@ -240,9 +240,7 @@ fn invalid_flags_are_rejected() {
             (&["--client-crl-file=a"], "add --trusted-ca-file"),
             (&["--client-crl-file=a", "--cert-file=b", "--key-file=c"], "add --trusted-ca-file"),
             (&["--auto-tls", "--trusted-ca-file=a"], "needs --cert-file"),
-            (&["--grpc-keepalive-min-time=-1s"], "is negative"),
             (&["--insecure-skip-tls-verify", "false"], "is not a valid flag"),
-            (&["--max-send-bytes=-1"], "is negative"),
             (&["--metrics-addr=127.0.0.1:0"], "expected a URL"),
             (&["--listen-addr", &setup.member], "address already in use"),
         ] {
@@ -250,11 +248,23 @@ fn invalid_flags_are_rejected() {
             assert!(error.contains(expected), "{error}");
         }
         assert!(proxy("", &[]).await.is_err());
-        let error = proxy("http://127.0.0.1:0", &["--cacert=a"]).await.expect_err("no TLS");
-        assert!(error.to_string().contains("--cacert would be ignored"), "{error}");
-        let gateway = ["gateway", "start", "--listen-addr=127.0.0.1:0", "--trusted-ca-file=a"];
-        let error = ::proxy::start(&gateway.map(String::from)).await.expect_err("no records");
-        assert!(error.contains("--trusted-ca-file would be ignored"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
+fn flags_without_effect_do_not_stop_a_proxy() {
+    run(async |setup| {
+        let scratch = testkit::Scratch::new("unused-ca");
+        std::fs::write(scratch.join("ca"), testkit::authority::Authority::new("CA").pem)?;
+        let cacert = format!("--cacert={}", scratch.join("ca").display());
+        let flags =
+            ["--grpc-keepalive-min-time=-1s", "--max-send-bytes=-1", &cacert, "--debug", "false"];
+        proxy(&format!("http://{}", setup.member), &flags).await?;
+        let member = format!("--endpoints={}", setup.member);
+        let gateway =
+            ["gateway", "start", "--listen-addr=127.0.0.1:0", &member, "--trusted-ca-file=a", "x"];
+        ::proxy::start(&gateway.map(String::from)).await?;
         Ok(())
     });
 }

@@ -96,7 +96,9 @@ pub(crate) async fn eventually(
 pub(crate) async fn http_get(address: &str, path: &str) -> Result<String> {
     let mut socket = TcpStream::connect(address).await?;
     let mut text = String::new();
-    socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).await?;
+    // Some monitors send the headers of a browser, under a name that the proxy does not know.
+    let headers = "Host: balancer.example\r\nAccept-Language: en\r\nOrigin: null";
+    socket.write_all(format!("GET {path} HTTP/1.0\r\n{headers}\r\n\r\n").as_bytes()).await?;
     socket.read_to_string(&mut text).await?;
     Ok(text)
 }

@@ -178,9 +178,7 @@ impl Shared {
             return Response::new(Body::default());
         }
         if port == Port::Metrics {
-            return if let Some(rejection) = access::reject_page(self, &request) {
-                rejection
-            } else if is_asterisk_form {
+            return if is_asterisk_form {
                 bad_asterisk_request(request.version())
             } else {
                 self.dispatch(request, target).await
@@ -193,7 +191,8 @@ impl Shared {
         } else {
             access::reject_unlisted_host(&self.limits, request.uri(), request.headers())
         };
-        if let Some(rejection) = rejection.or_else(|| access::reject_page(self, &request)) {
+        if let Some(rejection) = rejection.or_else(|| access::reject_page(self, &request, &target))
+        {
             return rejection;
         }
         let allowed_origin = access::allowed_origin(&self.limits, &request);

@@ -79,11 +79,7 @@ fn web_pages_are_served_only_as_cors_allows() {
     let requests = [
         ("POST /v3/kv/deleterange", ""),
         ("POST /v3beta/kv/range", ""),
-        ("OPTIONS /v3/kv/put", ""),
         ("GET /v3/watch", websocket),
-        ("GET /metrics", ""),
-        ("GET /debug/vars", ""),
-        ("GET /version", ""),
     ];
     let page = |host: &str, origin: &str| {
         format!("Host: {host}\r\nOrigin: http://{origin}\r\nUser-Agent: Mozilla/5.0\r\n")
@@ -93,11 +89,12 @@ fn web_pages_are_served_only_as_cors_allows() {
         page("localhost:1", "listed.example:1"),
         page("localhost:1", "other.example:1"),
         page("rebound.example:1", "rebound.example:1"),
+        page("upstream", "proxy.example") + "Sec-Fetch-Site: same-origin\r\n",
     ];
     for (cors, expected) in [
-        (None, [false, true, true, true]),
-        (Some("http://listed.example:1"), [false, false, false, true]),
-        (Some("*"), [false; 4]),
+        (None, [false, true, true, true, false]),
+        (Some("http://listed.example:1"), [false, false, true, true, false]),
+        (Some("*"), [false; 5]),
     ] {
         let mut limits = limits();
         limits.cors.extend(cors.map(str::to_owned));
@@ -113,6 +110,26 @@ fn web_pages_are_served_only_as_cors_allows() {
     let typed = "GET /version HTTP/1.1\r\nHost: localhost\r\nSec-Fetch-Site: none\r\n\r\n";
     let response = response_to(&Member::start(), typed);
     assert!(response.contains("etcdserver") && !response.contains("Access-Control-"), "{response}");
+}
+
+#[test]
+fn health_checks_and_metrics_answer_any_sender_but_other_sites_cannot_read_them() {
+    let member = Member::start();
+    let endpoints = api::http::ClientEndpoint::ALL.iter();
+    let paths = endpoints.filter(|endpoint| endpoint.is_monitoring()).map(|it| it.path());
+    let get = |path: &str, headers: &str| {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: balancer.example\r\n{headers}\r\n");
+        response_to(&member, &request)
+    };
+    let language = "User-Agent: Mozilla/5.0\r\nAccept-Language: en\r\n";
+    for path in paths {
+        for headers in [language, "Origin: null\r\n", "Sec-Fetch-Site: cross-site\r\n"] {
+            let response = get(path, headers);
+            assert!(!response.starts_with("HTTP/1.1 4"), "{path} {headers}: {response}");
+            assert!(!response.contains("Access-Control-"), "{path} {headers}: {response}");
+        }
+    }
+    assert!(get("/debug/vars", language).starts_with("HTTP/1.1 403"));
 }
 
 /// The responses are those of etcd.

@@ -1,11 +1,12 @@
-//! Rejects TLS settings that no port would enforce.
+//! Rejects settings that restrict who may connect, if no port would enforce them.
+//!
+//! A certificate or a CA bundle alone restricts nobody, so it may stand beside URLs without TLS.
 //!
 //! DIFF(etcd): etcd starts with each of these configurations, and admits strangers.
 
 use cluster::Url;
 use tls::Options;
 
-use crate::config::options;
 use crate::{Config, LaunchError};
 
 /// The names of the flags of one side, which is that of the clients or of the peers.
@@ -43,48 +44,36 @@ const PEERS: Flags = Flags {
 };
 
 impl Config {
-    /// Runs the startup checks that each setting of TLS and authentication would take effect. This
+    /// Runs the startup checks that each restriction of who may connect would take effect. This
     /// reads no file.
     ///
     /// # Errors
     /// Names a setting that would be ignored, and what to change.
     #[doc(hidden)]
     pub fn check_enforcement(&self) -> Result<(), LaunchError> {
-        self.check_tls_enforcement()?;
-        options::login_options(self).check().map_err(options::login_error)
-    }
-
-    pub(super) fn check_tls_enforcement(&self) -> Result<(), LaunchError> {
-        let has_client_tls =
-            has_tls(&self.listen_client_urls) || has_tls(&self.listen_client_http_urls);
         CLIENTS
-            .check(&self.client_tls, self.client_auto_tls, has_client_tls)
-            .and_then(|()| self.check_client_files(has_client_tls))
-            // Without a TLS listener, the files for peers still serve outgoing connections. A
-            // cluster needs that while its members change to TLS one by one.
+            .check(&self.client_tls, self.client_auto_tls, self.has_client_tls_url())
             .and_then(|()| {
-                PEERS.check(
-                    &self.peer_security,
-                    self.peer_auto_tls,
-                    has_tls(&self.listen_peer_urls),
-                )
+                PEERS.check(&self.peer_security, self.peer_auto_tls, self.has_peer_tls_url())
             })
             .map_err(LaunchError::Unenforced)
     }
 
-    /// The files for clients serve only listeners, which include those for metrics.
-    fn check_client_files(&self, has_client_tls: bool) -> Result<(), String> {
-        let given = first_given([
-            (CLIENTS.trusted_ca, self.client_tls.trusted_ca.is_some()),
-            (CLIENTS.key_pair, self.client_tls.has_cert()),
-            (CLIENTS.auto_tls, self.client_auto_tls),
-        ]);
-        match given {
-            Some(flag) if !has_client_tls && !has_tls(&self.listen_metrics_urls) => {
-                Err(CLIENTS.needs_tls_url(flag))
-            }
-            _ => Ok(()),
-        }
+    /// Whether a listener uses the TLS settings for clients. Those for metrics do so, too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_client_tls_url(&self) -> bool {
+        [&self.listen_client_urls, &self.listen_client_http_urls, &self.listen_metrics_urls]
+            .into_iter()
+            .flatten()
+            .any(Url::is_secure)
+    }
+
+    /// Whether a listener uses the TLS settings for peers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_peer_tls_url(&self) -> bool {
+        self.listen_peer_urls.iter().any(Url::is_secure)
     }
 }
 
@@ -93,24 +82,32 @@ impl Flags {
     fn check(&self, options: &Options, auto_tls: bool, has_tls_url: bool) -> Result<(), String> {
         // Templates give these lists as empty strings when TLS is off.
         let has_names = |names: &[String]| names.iter().any(|name| !name.is_empty());
-        let restriction = first_given([
+        let has_common_names = has_names(&options.allowed_common_names);
+        let has_host_names = has_names(&options.allowed_host_names);
+        let restrictions = [
             (self.client_cert_auth, options.client_cert_auth),
             (self.crl, options.crl.is_some()),
-            (self.allowed_common_names, has_names(&options.allowed_common_names)),
-            (self.allowed_host_names, has_names(&options.allowed_host_names)),
-        ]);
-        let trusted_ca = options.trusted_ca.as_ref().map(|_| self.trusted_ca);
-        let Some(flag) = restriction.or(trusted_ca) else { return Ok(()) };
+            (self.allowed_common_names, has_common_names),
+            (self.allowed_host_names, has_host_names),
+        ];
+        let Some((flag, _)) = restrictions.into_iter().find(|(_, is_given)| *is_given) else {
+            return Ok(());
+        };
         if auto_tls && !options.has_cert() {
             return Err(format!(
                 "{flag} would be ignored, because {} asks nobody for a certificate; give {} instead, or remove {flag}",
                 self.auto_tls, self.key_pair
             ));
         }
-        if restriction.is_some() && !has_tls_url {
-            return Err(self.needs_tls_url(flag));
+        if !has_tls_url {
+            return Err(format!(
+                "{flag} would be ignored, because no URL in {} has TLS; use https:// there, or remove {flag}",
+                self.urls
+            ));
         }
-        if trusted_ca.is_none() {
+        // Anybody can get a certificate from the system's CAs, but not one with an allowed name.
+        let uses_system_cas = options.client_cert_auth && (has_common_names || has_host_names);
+        if options.trusted_ca.is_none() && !uses_system_cas {
             return Err(format!(
                 "{flag} needs the CAs whose certificates may connect; name them with {}, or remove {flag}",
                 self.trusted_ca
@@ -118,19 +115,4 @@ impl Flags {
         }
         Ok(())
     }
-
-    fn needs_tls_url(&self, flag: &str) -> String {
-        format!(
-            "{flag} would be ignored, because no URL in {} has TLS; use https:// there, or remove {flag}",
-            self.urls
-        )
-    }
-}
-
-fn has_tls(urls: &[Url]) -> bool {
-    urls.iter().any(Url::is_secure)
-}
-
-fn first_given<const N: usize>(flags: [(&'static str, bool); N]) -> Option<&'static str> {
-    flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
 }

@@ -129,6 +129,8 @@ impl FeatureGates {
             "StopGRPCServiceOnDefrag" => &mut [&mut self.stop_grpc_service_on_defrag],
             "TxnModeWriteWithSharedBuffer" => &mut [&mut self.txn_mode_write_with_shared_buffer],
             "SetMemberLocalAddr" => &mut [&mut self.set_member_local_addr],
+            // DIFF(etcd): only OpenShift's etcd has this gate. No defragmentation blocks here.
+            "NonBlockingDefrag" => &mut [],
             _ => return Err(format!("unrecognized feature gate: {name}")),
         };
         gates.iter_mut().for_each(|gate| **gate = is_enabled);
@@ -151,6 +153,7 @@ mod tests {
         assert!(!gates.priority_request && !gates.fast_lease_keep_alive);
         assert!(!gates.auto_promote_learners);
         assert_eq!(set("AllAlpha=false,AllBeta=true"), Ok(FeatureGates::default()));
+        assert_eq!(set("NonBlockingDefrag=true"), Ok(FeatureGates::default()));
         assert_eq!(set("Nope=true"), Err("unrecognized feature gate: Nope".to_owned()));
         assert_eq!(set("AllAlpha"), Err("missing bool value for AllAlpha".to_owned()));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::Version;
 use platform::{Clock, OsClock, Resources};
 use replica::boot;
-use rpc::{Limits, Login, LoginError, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
+use rpc::{Limits, Login, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
 use settings::ExtraSettings;
 
 pub(crate) use self::apply_settings::apply_settings;
@@ -60,23 +60,13 @@ fn log_bytes(resources: Resources) -> usize {
 /// # Errors
 /// If an option or a key cannot be used; the log has the details.
 pub(crate) fn auth_settings(config: &Config) -> Result<Login, LaunchError> {
-    login_options(config).read(&config.client_tls).map_err(login_error)
-}
-
-pub(super) fn login_error(error: LoginError) -> LaunchError {
-    match error {
-        LoginError::Ineffective(reason) => LaunchError::Unenforced(reason),
-        error => LaunchError::Login(error.to_string()),
-    }
-}
-
-pub(super) fn login_options(config: &Config) -> LoginOptions {
-    LoginOptions {
+    let options = LoginOptions {
         auth_token: config.auth_token.clone(),
         auth_token_ttl: config.auth_token_ttl,
         bcrypt_cost: config.bcrypt_cost,
         client_cert_auth: config.client_tls.client_cert_auth,
-    }
+    };
+    options.read(&config.client_tls).map_err(|error| LaunchError::Login(error.to_string()))
 }
 
 /// The options of the replica, which runs Raft.

@@ -24,7 +24,7 @@ impl Config {
             config.check_join(&options.extra_settings).err(),
             options::apply_settings(&config, &options.extra_settings).err(),
             Self::check_standby(&options.extra_settings).err(),
-            self.check_tls_enforcement().and_then(|()| Security::load(&config)).err(),
+            self.check_enforcement().and_then(|()| Security::load(&config)).err(),
             options::auth_settings(&config).err(),
             config.check_nesting().and_then(|()| config.check_data_writable()).err(),
             config.access_log.as_ref().and_then(|file| file.check().err()),

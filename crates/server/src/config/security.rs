@@ -27,18 +27,12 @@ impl Security {
     /// Reads the certificates, or creates them, checks that the URLs can be served, and warns about
     /// certificates that expire soon.
     pub(crate) fn load(config: &Config) -> Result<Self, LaunchError> {
-        config.check_tls_enforcement()?;
+        config.check_enforcement()?;
         let peers = peer_tls(config)?;
         let clients = client_options(config)?;
         check_client_urls(config, &clients)?;
-        let urls = [
-            &config.listen_client_urls,
-            &config.listen_client_http_urls,
-            &config.listen_metrics_urls,
-        ];
         // As in etcd, files are not read if no URL needs them.
-        let needs_tls = urls.into_iter().flatten().any(Url::is_secure);
-        let clients = if needs_tls {
+        let clients = if config.has_client_tls_url() {
             Some(Acceptor::new(&clients, PROTOCOLS).map_err(tls_error)?)
         } else {
             None
@@ -121,6 +115,9 @@ fn or_self_signed<'a>(
     if configured.has_cert() {
         warn!("ignoring {side} auto TLS since certs given");
         return Ok(configured);
+    }
+    if configured.trusted_ca.is_some() {
+        warn!("ignoring the {side} CA bundle, because auto TLS asks nobody for a certificate");
     }
     let dir = config.data_dir().join("fixtures").join(side);
     // As in etcd, `unixs://name:1` gives a name too, but the path of a socket does not.

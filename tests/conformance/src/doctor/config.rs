@@ -42,7 +42,7 @@ const CASES: [(Settings, i32, &[&str]); 27] = [
     (Flags("--peer-cert-file=../tls/server.crt --peer-key-file=../tls/alice.key"), 2, &["does not match"]),
     (Flags("--peer-cert-file=../tls/expired-server.crt --peer-key-file=../tls/expired-server.key"), 1, &["has expired", "scheme is HTTP"]),
     (Flags("--peer-client-cert-auth"), 2, &["--listen-peer-urls"]),
-    (Flags("--auto-compaction-mode=revision --auto-compaction-retention=5m"), 2, &["is a duration"]),
+    (Flags("--auto-compaction-mode=revision --auto-compaction-retention=5m"), 1, &["is a duration"]),
     (File("", "--client-cert-auth"), 2, &["would be ignored"]),
     (Flags("--max-cluster-version=3.4"), 2, &["--max-cluster-version must be"]),
     (Flags("--access-log=../tls/server.crt/access.log"), 2, &["cannot open the access log"]),

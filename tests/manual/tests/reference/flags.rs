@@ -23,7 +23,7 @@ const FORMER_NAMES: &str = "
 ## Names of etcd 3.5 and 3.6
 
 These names work as flags, variables and keys, although etcd 3.7 lacks them. If a former and a
-present name are both given, their values must agree.
+present name are both given, the present one counts.
 
 ";
 
@@ -62,10 +62,12 @@ fn former_entry(former: &former::Former) -> String {
     let meaning = match former.successor {
         Successor::Setting(setting) => code(setting.name),
         Successor::Gate(gate) => format!("the feature gate {}", code(gate)),
-        Successor::Gone { cause, is_template_default } => {
+        Successor::Gone { cause, finds_cluster } => {
             let off = if default.is_empty() { "empty".to_owned() } else { code(default) };
-            let exception =
-                if is_template_default { " (a variable or key only causes a warning)" } else { "" };
+            let exception = match finds_cluster {
+                true => " (a variable or key stops only a member that would found its own cluster)",
+                false => " (a variable or key only causes a warning)",
+            };
             format!("must be {off}{exception}, because {cause}")
         }
         Successor::Unused { .. } => "accepted, and without effect".to_owned(),

@@ -5,6 +5,7 @@ use api::http::Sender;
 use http::header::{HOST, HeaderName, HeaderValue, ORIGIN};
 use http::{Extensions, HeaderMap, Method, Request, StatusCode, Uri, Version};
 
+use super::route::Target;
 use super::{HttpResponse, IsSecure, Shared, bad_request, bad_request_for, error};
 use crate::Limits;
 
@@ -78,20 +79,26 @@ pub(super) fn own_names(shared: &Shared, extensions: &Extensions) -> impl Fn(&st
     }
 }
 
-/// Rejects the requests of other sites' pages, unless `--cors` is given. A list of origins leaves
-/// that to the browser, as in etcd, but a rebound name would bypass the list.
-pub(super) fn reject_page<B>(shared: &Shared, request: &Request<B>) -> Option<HttpResponse> {
+/// Rejects the requests of other sites' pages, unless `--cors` lists their origin.
+pub(super) fn reject_page<B>(
+    shared: &Shared,
+    request: &Request<B>,
+    target: &Target<'_>,
+) -> Option<HttpResponse> {
+    if target.is_monitoring() || has_origin(&shared.limits.cors, origin(request.headers())) {
+        return None;
+    }
     let sender = sender(request.method(), request.uri(), request.headers());
-    let is_own_name = own_names(shared, request.extensions());
-    let cors = &shared.limits.cors;
-    let result = if cors.is_empty() {
-        sender.check(is_own_name)
-    } else if is_listed(cors, origin(request.headers())) {
-        Ok(())
-    } else {
-        sender.check_host(is_own_name)
-    };
-    result.err().map(|reason| error(StatusCode::FORBIDDEN, &reason.to_string()))
+    let reason = sender.check(own_names(shared, request.extensions())).err()?;
+    Some(error(StatusCode::FORBIDDEN, &reason.to_string()))
+}
+
+/// Whether a list has `*` or this origin. Browsers leave out the default port, while etcd's flag
+/// needs one.
+fn has_origin(list: &[String], origin: &str) -> bool {
+    let default_port = if origin.starts_with("https:") { ":443" } else { ":80" };
+    let is_origin = |rest: &str| rest.is_empty() || rest == default_port;
+    list.iter().any(|listed| listed == "*" || listed.strip_prefix(origin).is_some_and(is_origin))
 }
 
 fn origin(headers: &HeaderMap) -> &str {
@@ -108,7 +115,7 @@ pub(super) fn allowed_origin<B>(limits: &Limits, request: &Request<B>) -> Option
         None
     } else if is_listed(&limits.cors, "*") {
         Some(HeaderValue::from_static("*"))
-    } else if is_listed(&limits.cors, origin) {
+    } else if has_origin(&limits.cors, origin) {
         HeaderValue::from_str(origin).ok()
     } else {
         None
@@ -154,6 +161,17 @@ fn strip_port(host: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_origin_without_a_port_has_the_default_of_its_scheme() {
+        let list = ["https://a:443", "http://b:80", "https://c", "http://d:443"].map(String::from);
+        for origin in ["https://a", "https://a:443", "http://b", "https://c"] {
+            assert!(has_origin(&list, origin), "{origin}");
+        }
+        for origin in ["", "null", "http://a", "https://a:44", "https://c:1", "http://d"] {
+            assert!(!has_origin(&list, origin), "{origin}");
+        }
+    }
 
     #[test]
     fn ports_are_no_part_of_names() {

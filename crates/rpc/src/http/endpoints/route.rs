@@ -57,6 +57,11 @@ impl<'a> Target<'a> {
         self.has_gateway && self.decoded.starts_with(gateway::PREFIX)
     }
 
+    /// Whether the path is that of a health check, the version or the metrics.
+    pub(super) fn is_monitoring(&self) -> bool {
+        ClientEndpoint::find(&self.decoded).is_some_and(ClientEndpoint::is_monitoring)
+    }
+
     pub(super) fn route(self, method: &Method) -> Route {
         // A CONNECT request does not name a path.
         if method != Method::CONNECT
@@ -86,26 +91,7 @@ impl<'a> Target<'a> {
 
 /// Whether a port has an endpoint. The port for metrics has only metrics and health checks.
 fn is_served(endpoint: ClientEndpoint, port: Port) -> bool {
-    match endpoint {
-        ClientEndpoint::Metrics
-        | ClientEndpoint::Health
-        | ClientEndpoint::Live
-        | ClientEndpoint::LiveSerializableRead
-        | ClientEndpoint::Ready
-        | ClientEndpoint::ReadyDataCorruption
-        | ClientEndpoint::ReadySerializableRead
-        | ClientEndpoint::ReadyLinearizableRead
-        | ClientEndpoint::ReadyNonLearner => true,
-        ClientEndpoint::Version
-        | ClientEndpoint::Vars
-        | ClientEndpoint::Profile
-        | ClientEndpoint::ProfileIndex
-        | ClientEndpoint::Busy
-        | ClientEndpoint::Settings
-        | ClientEndpoint::Backup
-        | ClientEndpoint::Standby
-        | ClientEndpoint::SelfHeal => port != Port::Metrics,
-    }
+    port != Port::Metrics || (endpoint.is_monitoring() && endpoint != ClientEndpoint::Version)
 }
 
 /// Percent-decodes a path; `None` if an escape is malformed.

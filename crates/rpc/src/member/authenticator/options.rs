@@ -52,9 +52,6 @@ pub enum LoginError {
     /// read, an unknown method.
     #[error("auth: invalid auth options")]
     Options,
-    /// An option would have no effect, or cannot mean what it says.
-    #[error("{0}")]
-    Ineffective(String),
     /// A key for signed tokens is missing or not valid.
     #[error(transparent)]
     Keys(#[from] KeyError),
@@ -67,7 +64,6 @@ impl LoginOptions {
     /// # Errors
     /// [`LoginError`], with etcd's error messages.
     pub fn read(&self, files: &tls::Options) -> Result<Login, LoginError> {
-        self.check()?;
         let provider = self.provider(files)?;
         let default = Self::default();
         let ttl = if self.auth_token_ttl.is_zero() {
@@ -75,48 +71,24 @@ impl LoginOptions {
         } else {
             self.auth_token_ttl
         };
-        let cost = if self.bcrypt_cost == 0 { default.bcrypt_cost } else { self.bcrypt_cost };
+        let cost =
+            if COSTS.contains(&self.bcrypt_cost) { self.bcrypt_cost } else { default.bcrypt_cost };
+        if self.bcrypt_cost != 0 && cost != self.bcrypt_cost {
+            warn!(
+                "min-cost" = COSTS.start(),
+                "max-cost" = COSTS.end(),
+                "default-cost" = cost,
+                "given-cost" = self.bcrypt_cost,
+                "use default bcrypt cost instead of the invalid given cost"
+            );
+        }
+        if let Provider::Signed { ttl: jwt_ttl, .. } = provider
+            && ![default.auth_token_ttl, jwt_ttl].contains(&ttl)
+        {
+            let seconds = ttl.as_secs();
+            warn!("--auth-token-ttl has no effect with JWTs; put ttl={seconds}s into --auth-token");
+        }
         Ok(Login::new(provider, ttl, cost, self.client_cert_auth))
-    }
-
-    /// Checks that each option takes effect. This reads no file.
-    ///
-    /// DIFF(etcd): etcd ignores such options, or uses their defaults.
-    ///
-    /// # Errors
-    /// Names the option, and what to change.
-    pub fn check(&self) -> Result<(), LoginError> {
-        let reject = |reason: String| Err(LoginError::Ineffective(reason));
-        let cost = self.bcrypt_cost;
-        if cost != 0 && !COSTS.contains(&cost) {
-            let (min, max) = COSTS.into_inner();
-            return reject(format!("--bcrypt-cost must be from {min} to {max} (set to {cost})"));
-        }
-        let (kind, options) = self.parse_auth_token()?;
-        match (kind, options.keys().next()) {
-            ("simple", Some(name)) => {
-                return reject(format!(
-                    "--auth-token=simple would ignore the option {name:?}; remove it, and set the TTL with --auth-token-ttl"
-                ));
-            }
-            ("jwt", _) => {}
-            _ => return Ok(()),
-        }
-        if let Some(name) = options.keys().find(|name| !JWT_OPTIONS.contains(name)) {
-            let known = JWT_OPTIONS.join(", ");
-            return reject(format!("--auth-token=jwt has no option {name:?}; there are {known}"));
-        }
-        let ttl = jwt_ttl(&options)?;
-        if ttl.is_zero() {
-            return reject("the ttl in --auth-token must be positive, such as ttl=5m".to_owned());
-        }
-        if ![Duration::ZERO, Self::default().auth_token_ttl, ttl].contains(&self.auth_token_ttl) {
-            let seconds = self.auth_token_ttl.as_secs();
-            return reject(format!(
-                "--auth-token-ttl would be ignored with JWTs; remove it, and put ttl={seconds}s into --auth-token"
-            ));
-        }
-        Ok(())
     }
 
     /// The kind of the tokens, and its options.
@@ -145,7 +117,12 @@ impl LoginOptions {
         let (kind, options) = self.parse_auth_token()?;
         match kind {
             "" => Ok(Provider::Disabled),
-            "simple" => Ok(Provider::Simple),
+            "simple" => {
+                if !options.is_empty() {
+                    warn!("--auth-token=simple has no options; set the TTL with --auth-token-ttl");
+                }
+                Ok(Provider::Simple)
+            }
             "jwt" => jwt_provider(&options, files),
             kind => {
                 warn!("type" = kind, error = %LoginError::Options, "unknown token type");
@@ -175,6 +152,13 @@ fn jwt_provider(
 ) -> Result<Provider, LoginError> {
     let option = |name: &str| options.get(name).copied().filter(|value| !value.is_empty());
     let ttl = jwt_ttl(options)?;
+    if ttl.is_zero() {
+        warn!("the ttl in --auth-token is not positive, so each token expires at once");
+    }
+    let unknown: Vec<_> = options.keys().filter(|name| !JWT_OPTIONS.contains(name)).collect();
+    if !unknown.is_empty() {
+        warn!(keys = ?unknown, "unknown JWT options");
+    }
     let read = |name: &str| {
         let contents = option(name).map(|path| files.read_file(Path::new(path)));
         contents.transpose().map_err(|err| invalid(&err.to_string()))
@@ -224,6 +208,9 @@ mod tests {
             |ttl: &str| Ok(format!("Signed {{ jwt: Jwt {{ method: Hs256, .. }}, ttl: {ttl} }}"));
         let cases = [
             ("simple".to_owned(), Ok("Simple".to_owned())),
+            ("simple,ttl=5".to_owned(), Ok("Simple".to_owned())),
+            (format!("jwt,sign-method=HS256,tll=1m,{key}"), hs256("300s")),
+            (format!("jwt,sign-method=HS256,ttl=-1s,{key}"), hs256("0ns")),
             (String::new(), Ok("Disabled".to_owned())),
             ("other".to_owned(), Err(LoginError::Options)),
             ("jwt".to_owned(), Err(LoginError::Options)),
@@ -245,32 +232,11 @@ mod tests {
     }
 
     #[test]
-    fn an_option_takes_effect_or_is_rejected() {
-        for (auth_token, ttl, bcrypt_cost, rejection) in [
-            ("simple", 60, 4, None),
-            ("simple", 0, 0, None),
-            ("jwt,ttl=10m", 300, 31, None),
-            ("jwt,ttl=1m", 60, 10, None),
-            ("simple", 300, 3, Some("--bcrypt-cost")),
-            ("simple", 300, 32, Some("--bcrypt-cost")),
-            ("simple,ttl=5", 300, 10, Some("--auth-token-ttl")),
-            ("jwt,tll=1m", 300, 10, Some("\"tll\"")),
-            ("jwt,ttl=-1s", 300, 10, Some("positive")),
-            ("jwt", 60, 10, Some("ttl=60s")),
-        ] {
-            let options = LoginOptions {
-                auth_token: auth_token.to_owned(),
-                auth_token_ttl: Duration::from_secs(ttl),
-                bcrypt_cost,
-                ..Default::default()
-            };
-            match rejection {
-                None => assert_eq!(options.check(), Ok(()), "{options:?}"),
-                Some(text) => {
-                    let error = options.read(&tls::Options::default()).expect_err(text);
-                    assert!(error.to_string().contains(text), "{error}");
-                }
-            }
+    fn a_cost_that_bcrypt_lacks_means_the_default() {
+        for (bcrypt_cost, expected) in [(0, 10), (3, 10), (4, 4), (31, 31), (32, 10)] {
+            let options = LoginOptions { bcrypt_cost, ..Default::default() };
+            let login = options.read(&tls::Options::default()).expect("valid options");
+            assert_eq!(login.bcrypt_cost, expected);
         }
     }
 }
