@@ -52,7 +52,7 @@ pub use message::{
     Alarm, Answer, Command, Compacted, DeleteOutcome, Input, LeaseTtl, OpOutcome, Outcome, Output,
     PutOutcome, RangeOutcome, Reply, SideEffect, Skipped, SnapshotView, TxnOutcome,
 };
-pub use permissions::check_lease;
+pub use permissions::{check_lease, check_write_txn};
 pub use response::{delete_response, put_response, response_size, txn_response};
 pub use space::{
     AlarmWait, DefragRatio, DiskLevel, DiskSpace, SpaceEvent, SpaceUsage, is_alarm_due,

@@ -9,7 +9,7 @@ use std::cell::Cell;
 
 use api::etcdserverpb as pb;
 use api::request::RangeRequestRef;
-use mvcc::{RangeArgs, Reader, SortTarget};
+use mvcc::{RangeArgs, Reader, Record, SortTarget};
 use pb::request_op::Request;
 
 use crate::kv;
@@ -37,9 +37,13 @@ pub struct ReadLimits {
 
 impl ReadLimits {
     /// The limits within which a transaction is so cheap that other requests may wait for it.
-    pub const SHORT: Self = Self { keys: 2048, read_bytes: 2 << 20, response_bytes: 2 << 20 };
+    #[must_use]
+    pub fn short() -> Self {
+        let bytes = knobs::SHORT_TXN_BYTES_MAX.get();
+        Self { keys: knobs::SHORT_TXN_KEYS_MAX.get(), read_bytes: bytes, response_bytes: bytes }
+    }
 
-    /// The limits in a store of this size.
+    /// The limits in a store of this size. `keys` includes the deleted ones that are not compacted.
     #[must_use]
     pub fn new(keys: usize, database_bytes: usize, response_bytes: usize) -> Self {
         Self {
@@ -76,7 +80,8 @@ pub enum MeasureError {
 /// returns only a few key-value pairs. This reads nothing, and holds for all that Kubernetes sends.
 #[must_use]
 pub fn is_always_within_limits(txn: &pb::TxnRequest) -> bool {
-    weight(txn) <= PASSES_MAX
+    const { assert!(knobs::UNMEASURED_TXN_WEIGHT_MAX.production() <= PASSES_MAX) };
+    weight(txn) <= knobs::UNMEASURED_TXN_WEIGHT_MAX.get()
 }
 
 /// Counts each key-value pair that may be returned, and each other read of a value or a range.
@@ -120,6 +125,7 @@ pub fn measure(
     let view = PinnedView { store: &reader.pin(), is_cancelled: &should_stop };
     let mut meter = Meter { view, limits, puts: Puts::of(txn), keys: 0, read_bytes: &read_bytes };
     match meter.txn(txn)? {
+        _ if is_cancelled() => Err(MeasureError::Read(api::Error::Canceled)),
         bytes if bytes > limits.response_bytes => {
             Err(MeasureError::ResponseBytes(limits.response_bytes))
         }
@@ -183,10 +189,14 @@ impl Meter<'_> {
         Ok(self.read(args)? + put_bytes)
     }
 
-    /// Counts the keys that a range visits. The index counts them without a visit.
+    /// Counts the keys that a range visits, whether or not they exist at its revision.
     fn visit(&mut self, args: &RangeArgs<'_>) -> Result<(), MeasureError> {
-        let count = self.run(&RangeArgs { count_only: true, ..whole(args) }, &mut |_| ())?;
-        self.keys += count.min(args.visited_keys_max());
+        let PinnedView { store, is_cancelled } = self.view;
+        let keys_left = self.limits.keys.saturating_sub(self.keys);
+        let count = |args: &RangeArgs<'_>| {
+            store.visited_keys(args, keys_left, is_cancelled).map_err(kv::read_error)
+        };
+        self.keys += at_apply(args, count).map_err(MeasureError::Read)?;
         if self.keys > self.limits.keys {
             Err(MeasureError::Keys(self.limits.keys))
         } else {
@@ -194,29 +204,29 @@ impl Meter<'_> {
         }
     }
 
+    /// Reads a range, and returns the bytes of its key-value pairs.
     fn read(&mut self, args: &RangeArgs<'_>) -> Result<usize, MeasureError> {
         let before = self.read_bytes.get();
-        self.run(args, &mut |record| self.read_bytes.update(|bytes| bytes + record.len()))?;
-        Ok(self.read_bytes.get() - before)
-    }
-
-    /// Runs a range, and returns its count.
-    fn run(
-        &self,
-        args: &RangeArgs<'_>,
-        sink: &mut dyn FnMut(mvcc::Record<'_>),
-    ) -> Result<usize, MeasureError> {
-        match self.view.range(args, sink) {
-            _ if self.read_bytes.get() > self.limits.read_bytes => {
-                Err(MeasureError::ReadBytes(self.limits.read_bytes))
-            }
-            Ok(result) => Ok(usize::try_from(result.count).unwrap_or(0)),
-            // If the transaction takes this branch, it fails before it reads anything.
-            Err(api::Error::Compacted) => Ok(0),
-            // The revision may exist by the time that the transaction is applied.
-            Err(api::Error::FutureRev) => self.run(&RangeArgs { revision: 0, ..*args }, sink),
-            Err(error) => Err(MeasureError::Read(error)),
+        let mut add = |record: Record<'_>| self.read_bytes.update(|bytes| bytes + record.len());
+        let result = at_apply(args, |args| self.view.range(args, &mut add).map(drop));
+        if self.read_bytes.get() > self.limits.read_bytes {
+            return Err(MeasureError::ReadBytes(self.limits.read_bytes));
         }
+        result.map(|()| self.read_bytes.get() - before).map_err(MeasureError::Read)
+    }
+}
+
+/// Runs `read` for a range at the revision that it would read if the transaction were applied.
+fn at_apply<T: Default>(
+    args: &RangeArgs<'_>,
+    mut read: impl FnMut(&RangeArgs<'_>) -> Result<T, api::Error>,
+) -> Result<T, api::Error> {
+    match read(args) {
+        // If the transaction takes this branch, it fails before it reads anything.
+        Err(api::Error::Compacted) => Ok(T::default()),
+        // The revision may exist by the time that the transaction is applied.
+        Err(api::Error::FutureRev) => read(&RangeArgs { revision: 0, ..*args }),
+        result => result,
     }
 }
 

@@ -5,6 +5,7 @@ use api::request::{DeleteRangeRequestRef, PutRequestRef};
 use api::txn::{CommittedOp, CommittedTxn};
 use api::{Error, etcdserverpb as pb};
 use auth::{Access, Checks, Identity};
+use cluster::Version;
 use cluster::releases::REVERSED_RANGE;
 use known_bugs::known_bug;
 use prost::Message;
@@ -55,22 +56,18 @@ impl Applier {
             return Ok(Ok(()));
         }
         let checks = self.checks(request);
+        let leases = self.lessor.table();
+        let version = self.cluster.version();
         Ok(match op {
-            OpRef::Put(message) => self.check_put(&checks, &PutRequestRef::decode(message)?),
+            OpRef::Put(message) => check_put(&checks, &leases, &PutRequestRef::decode(message)?),
             OpRef::DeleteRange(message) => check_delete(
-                &self.with_range_rules(checks),
+                &with_range_rules(checks, version),
                 &DeleteRangeRequestRef::decode(message)?,
             ),
-            OpRef::Txn(_) => {
-                let checks = self.with_range_rules(checks);
-                if known_bug!("nested-txn-unchecked") {
-                    return Ok(txns.first().map_or(Ok(()), |txn| self.check_txn(&checks, txn)));
-                }
-                txns.iter().try_for_each(|txn| self.check_txn(&checks, txn))
-            }
+            OpRef::Txn(_) => check_txns(&with_range_rules(checks, version), &leases, txns),
             OpRef::LeaseRevoke(message) => {
                 let id = pb::LeaseRevokeRequest::decode(message)?.id;
-                self.check_lease_keys(&checks, id, Access::Write)
+                check_keys(&checks, &leases, id, Access::Write)
             }
             OpRef::AuthUserGet(message) => {
                 let is_callers_own =
@@ -99,46 +96,77 @@ impl Applier {
     fn checks<'a>(&'a self, request: &InternalRequestRef<'a>) -> Checks<'a> {
         self.auth().checks_of_entry(request.username, request.auth_revision)
     }
+}
 
-    /// Checks inverted ranges by the rule of the etcd release that matches the cluster version.
-    ///
-    /// DIFF(etcd): 3.7 uses its own rule in a cluster of an older version too, and then differs
-    /// from the older members.
-    fn with_range_rules<'a>(&self, checks: Checks<'a>) -> Checks<'a> {
-        if REVERSED_RANGE.concerns(self.cluster.version()) { checks.before_3_7() } else { checks }
+/// Checks a transaction that writes as apply would, if it had these users and leases, and this
+/// cluster version.
+///
+/// # Errors
+/// etcd's error for the rejection.
+pub fn check_write_txn(
+    users: &auth::Reader,
+    identity: &Identity,
+    leases: &lease::Table,
+    version: Option<Version>,
+    txns: &[CommittedTxn<'_>],
+) -> Result<(), Error> {
+    let checks = users.checks(&identity.name, identity.revision);
+    check_txns(&with_range_rules(checks, version), leases, txns)
+}
+
+/// Checks inverted ranges by the rule of the etcd release that matches the cluster version.
+///
+/// DIFF(etcd): 3.7 uses its own rule in a cluster of an older version too, and then differs from
+/// the older members.
+fn with_range_rules(checks: Checks<'_>, version: Option<Version>) -> Checks<'_> {
+    if REVERSED_RANGE.concerns(version) { checks.before_3_7() } else { checks }
+}
+
+/// Nested transactions have their own entries in the list, so all are checked, however deep they
+/// are. The order of the checks does not matter, because every rejection of a user has the same
+/// error.
+fn check_txns(
+    checks: &Checks<'_>,
+    leases: &lease::Table,
+    txns: &[CommittedTxn<'_>],
+) -> Result<(), Error> {
+    if known_bug!("nested-txn-unchecked") {
+        return txns.first().map_or(Ok(()), |txn| check_txn(checks, leases, txn));
     }
+    txns.iter().try_for_each(|txn| check_txn(checks, leases, txn))
+}
 
-    /// Nested transactions have their own entries in the list, so all are checked, however deep
-    /// they are. The order of the checks does not matter, because every rejection of a user has the
-    /// same error.
-    fn check_txn(&self, checks: &Checks<'_>, txn: &CommittedTxn<'_>) -> Result<(), Error> {
-        for compare in &txn.compare {
-            checks.keys(Access::Read, &compare.key, &compare.range_end)?;
-        }
-        txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
-            CommittedOp::Range(range) => checks.keys(Access::Read, range.key, range.range_end),
-            CommittedOp::Put(put) => {
-                if known_bug!("txn-put-unchecked") {
-                    return checks.keys(Access::Write, put.key, &[]);
-                }
-                self.check_put(checks, put)
+fn check_txn(
+    checks: &Checks<'_>,
+    leases: &lease::Table,
+    txn: &CommittedTxn<'_>,
+) -> Result<(), Error> {
+    for compare in &txn.compare {
+        checks.keys(Access::Read, &compare.key, &compare.range_end)?;
+    }
+    txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
+        CommittedOp::Range(range) => checks.keys(Access::Read, range.key, range.range_end),
+        CommittedOp::Put(put) => {
+            if known_bug!("txn-put-unchecked") {
+                return checks.keys(Access::Write, put.key, &[]);
             }
-            CommittedOp::DeleteRange(delete) => check_delete(checks, delete),
-            CommittedOp::Empty | CommittedOp::Txn(_) => Ok(()),
-        })
-    }
+            check_put(checks, leases, put)
+        }
+        CommittedOp::DeleteRange(delete) => check_delete(checks, delete),
+        CommittedOp::Empty | CommittedOp::Txn(_) => Ok(()),
+    })
+}
 
-    /// Checks a put. A key may only be attached to a lease by a user who could also revoke the
-    /// lease, which needs write permission for all its keys.
-    fn check_put(&self, checks: &Checks<'_>, put: &PutRequestRef<'_>) -> Result<(), Error> {
-        checks.keys(Access::Write, put.key, &[])?;
-        self.check_lease_keys(checks, put.lease, Access::Write)?;
-        if put.prev_kv { checks.keys(Access::Read, put.key, &[]) } else { Ok(()) }
-    }
-
-    fn check_lease_keys(&self, checks: &Checks<'_>, id: i64, access: Access) -> Result<(), Error> {
-        check_keys(checks, &self.lessor.table(), id, access)
-    }
+/// Checks a put. A key may only be attached to a lease by a user who could also revoke the lease,
+/// which needs write permission for all its keys.
+fn check_put(
+    checks: &Checks<'_>,
+    leases: &lease::Table,
+    put: &PutRequestRef<'_>,
+) -> Result<(), Error> {
+    checks.keys(Access::Write, put.key, &[])?;
+    check_keys(checks, leases, put.lease, Access::Write)?;
+    if put.prev_kv { checks.keys(Access::Read, put.key, &[]) } else { Ok(()) }
 }
 
 /// Checks whether a user may read or write all keys of a lease. A lease that does not exist passes.

@@ -14,7 +14,7 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
 use crate::stats::{Operations, needs_prev};
-use crate::{OpOutcome, PutOutcome, RangeOutcome, ReadLimits, TxnOutcome, compatibility, kv};
+use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome, compatibility, kv};
 
 /// The state that compares and ranges read: an unfinished transaction, or the store at one
 /// revision.
@@ -133,19 +133,25 @@ pub fn evaluate_read_only(
     Ok(TxnOutcome { revision: view.revision(), succeeded, responses })
 }
 
-/// Whether all ranges that a transaction compares, reads or deletes are cheap, so that other
-/// requests may wait for it; see [`Reader::is_short`].
+/// Whether the ranges that a transaction compares, reads or deletes are together as cheap as one
+/// [short range](Reader::is_short), so that other requests may wait for it.
 #[must_use]
 pub fn is_short(reader: &Reader, request: &pb::TxnRequest) -> bool {
-    request.compare.iter().all(|compare| reader.is_short(&compare_args(compare)))
+    let mut keys_left = knobs::SHORT_RANGE_KEYS_MAX.get();
+    all_ranges(request, &mut |args| reader.is_short_within(args, &mut keys_left))
+}
+
+/// Whether `holds` is true for each range that a transaction compares, reads or deletes.
+fn all_ranges(request: &pb::TxnRequest, holds: &mut impl FnMut(&RangeArgs<'_>) -> bool) -> bool {
+    request.compare.iter().all(|compare| holds(&compare_args(compare)))
         && request.success.iter().chain(&request.failure).all(|op| match &op.request {
             Some(Request::RequestRange(range)) => {
-                reader.is_short(&kv::range_args(&RangeRequestRef::from(range)))
+                holds(&kv::range_args(&RangeRequestRef::from(range)))
             }
             Some(Request::RequestDeleteRange(pb::DeleteRangeRequest {
                 key, range_end, ..
-            })) => reader.is_short(&RangeArgs { key, range_end, ..Default::default() }),
-            Some(Request::RequestTxn(inner)) => is_short(reader, inner),
+            })) => holds(&RangeArgs { key, range_end, ..Default::default() }),
+            Some(Request::RequestTxn(inner)) => all_ranges(inner, holds),
             Some(Request::RequestPut(_)) | None => true,
         })
 }
@@ -479,7 +485,7 @@ impl Ranges {
         }
         if let Some(deferred) = &mut self.deferred
             && open_branches.len() < TXN_DEPTH_MAX
-            && (self.size.bytes > ReadLimits::SHORT.response_bytes
+            && (self.size.bytes > knobs::SHORT_TXN_BYTES_MAX.get()
                 || !view.txn.is_short(&kv::range_args(range)))
         {
             let path = open_branches.iter().map(|branch| branch.responses.len()).collect();

@@ -83,6 +83,7 @@ pub(crate) struct Cursor {
     resume_key: Option<Vec<u8>>,
     is_backward: bool,
     is_done: bool,
+    visited_keys: usize,
 }
 
 impl Cursor {
@@ -93,6 +94,11 @@ impl Cursor {
 
     pub(crate) fn is_done(&self) -> bool {
         self.is_done
+    }
+
+    /// How many keys the walk has looked at, whether or not they exist at its revision.
+    pub(crate) fn visited_keys(&self) -> usize {
+        self.visited_keys
     }
 
     /// Gives `visit` the rest of `span`, in [parts](Tree::parts). `visit` ends the chunk by
@@ -143,6 +149,7 @@ impl Cursor {
         mut visit: impl FnMut(&'t Leaf, Range<usize>) -> ControlFlow<()>,
     ) {
         let is_backward = self.is_backward;
+        let mut visited_keys = 0;
         self.resume(tree, span, &is_skipped, |part| {
             let Part::Leaf(leaf, range, live_count) = part else { return None };
             if is_skipped(live_count) {
@@ -150,6 +157,7 @@ impl Cursor {
             }
             let count = range.len().min(keys_max);
             keys_max -= count;
+            visited_keys += count;
             if count > 0 {
                 let start = if is_backward { range.end - count } else { range.start };
                 if visit(leaf, start..start + count).is_break() {
@@ -161,6 +169,7 @@ impl Cursor {
             }
             Some(leaf.key(if is_backward { range.end - count - 1 } else { range.start + count }))
         });
+        self.visited_keys += visited_keys;
     }
 
     /// Like [`Cursor::advance`], for callers that change the leaves: returns a key of each, and the
@@ -187,6 +196,11 @@ impl Index {
     pub(crate) fn is_large(&self) -> bool {
         const LARGE_LEAF_COUNT: usize = 1024;
         self.tree.leaves() >= LARGE_LEAF_COUNT
+    }
+
+    /// An upper bound for the number of keys, including the deleted ones.
+    pub(crate) fn capacity(&self) -> usize {
+        self.tree.leaves() * knobs::LEAF_KEYS_MAX.get()
     }
 
     /// The number of keys that exist at the current revision.
@@ -380,6 +394,7 @@ impl Index {
             }
             None
         });
+        cursor.visited_keys += visited_keys;
         count
     }
 

@@ -78,9 +78,11 @@ impl RangeArgs<'_> {
         if self.limit > 0 { usize::try_from(self.limit).unwrap_or(usize::MAX) } else { usize::MAX }
     }
 
-    /// The most keys that the range visits. The index counts the others without a visit.
-    #[must_use]
-    pub fn visited_keys_max(&self) -> usize {
+    /// After this many existing keys, the range only counts the others.
+    pub(crate) fn walked_keys_max(&self) -> usize {
+        if self.count_only {
+            return 0;
+        }
         let stops_at_limit = self.sort_target == SortTarget::Key && !self.is_filtered();
         if stops_at_limit { self.limit() } else { usize::MAX }
     }

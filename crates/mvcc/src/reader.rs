@@ -49,6 +49,12 @@ impl Reader {
         self.shared.index.read().live()
     }
 
+    /// An upper bound for the keys that one range can visit, which include deleted ones.
+    #[must_use]
+    pub fn index_capacity(&self) -> usize {
+        self.shared.index.read().capacity()
+    }
+
     /// Reads a range and passes each record, a serialized `mvccpb.KeyValue`, to `sink`.
     ///
     /// # Errors
@@ -67,6 +73,13 @@ impl Reader {
     #[must_use]
     pub fn is_short(&self, args: &RangeArgs<'_>) -> bool {
         self.view().is_short(args)
+    }
+
+    /// Like [`Reader::is_short`], for one of several ranges. It may visit `keys_left` keys, and
+    /// those that it visits are subtracted.
+    #[must_use]
+    pub fn is_short_within(&self, args: &RangeArgs<'_>, keys_left: &mut usize) -> bool {
+        self.view().is_short_within(args, keys_left)
     }
 
     /// Like [`Reader::range`], but calls `is_cancelled` after every few keys, while it holds no
@@ -278,6 +291,21 @@ impl Pinned {
         mut sink: impl FnMut(Record<'_>),
     ) -> Result<Option<RangeResult>, Error> {
         self.read(|view| view.range_until(args, is_cancelled, &mut sink))
+    }
+
+    /// How many keys a range looks at, including those that do not exist at its revision. The
+    /// count stops soon after `keys_max`, or when `is_cancelled` returns `true`.
+    ///
+    /// # Errors
+    /// As [`Reader::range`].
+    pub fn visited_keys(
+        &self,
+        args: &RangeArgs<'_>,
+        keys_max: usize,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<usize, Error> {
+        let is_cancelled = Some(is_cancelled);
+        self.read(|view| View { is_cancelled, ..view }.visited_keys(args, keys_max))
     }
 
     /// Like [`Reader::range`] at that moment.

@@ -40,19 +40,20 @@ impl View<'_> {
     /// Whether a range has few keys to count, and few records to read. A range that fails also
     /// counts as short.
     pub(crate) fn is_short(&self, args: &RangeArgs<'_>) -> bool {
+        self.is_short_within(args, &mut knobs::SHORT_RANGE_KEYS_MAX.get())
+    }
+
+    /// Like [`View::is_short`], for ranges that share `keys_left`.
+    pub(crate) fn is_short_within(&self, args: &RangeArgs<'_>, keys_left: &mut usize) -> bool {
         let Ok((at_rev, Some(span))) = self.resolve(args) else { return true };
         if span.single().is_some() {
             return true;
         }
         let mut cursor = Cursor::default();
         let mut key_count = 0;
-        self.shared.index.read().walk(
-            &span,
-            &mut cursor,
-            at_rev,
-            knobs::SHORT_RANGE_KEYS_MAX.get(),
-            |_, _| key_count += 1,
-        );
+        let index = &self.shared.index;
+        index.read().walk(&span, &mut cursor, at_rev, *keys_left, |_, _| key_count += 1);
+        *keys_left -= cursor.visited_keys();
         let record_count = if args.sort_target == SortTarget::Value {
             key_count
         } else {
@@ -62,6 +63,34 @@ impl View<'_> {
             args.count_only || (args.is_from_index() && at_rev == self.current_rev);
         cursor.is_done()
             && (reads_no_records || record_count <= knobs::SHORT_RANGE_RECORDS_MAX.get())
+    }
+
+    /// How many keys a range looks at in the index; see [`Pinned::visited_keys`].
+    ///
+    /// [`Pinned::visited_keys`]: crate::Pinned::visited_keys
+    pub(crate) fn visited_keys(
+        &self,
+        args: &RangeArgs<'_>,
+        keys_max: usize,
+    ) -> Result<usize, Error> {
+        let (at_rev, Some(span)) = self.resolve(args)? else { return Ok(0) };
+        if span.single().is_some() {
+            return Ok(1);
+        }
+        let mut cursor = if args.in_key_order() { Cursor::default() } else { Cursor::backward() };
+        let mut wanted = args.walked_keys_max();
+        let keys_per_lock = knobs::KEYS_PER_LOCK.get();
+        while !cursor.is_done() && cursor.visited_keys() <= keys_max && !self.is_cancelled() {
+            let index = self.shared.index.read();
+            if wanted == 0 {
+                index.count(&span, &mut cursor, at_rev, keys_per_lock);
+                continue;
+            }
+            // The steps grow, so that a small limit does not make a run of deleted keys slow.
+            let step = keys_per_lock.min(wanted.max(cursor.visited_keys()));
+            index.walk(&span, &mut cursor, at_rev, step, |_, _| wanted = wanted.saturating_sub(1));
+        }
+        Ok(cursor.visited_keys())
     }
 
     /// Reads a range and passes each record to `sink`.

@@ -57,8 +57,10 @@ pub(crate) struct CallInfo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Measurement {
     NotBegun,
-    /// The member has caught up, and a worker thread measures the write.
-    Due,
+    /// A worker thread measures the write. The member may lag, so a rejection is not final.
+    Tentative,
+    /// The member has caught up after a rejection, and measures the write again.
+    Final,
     /// The write is within the limits, and the memory for its response is reserved.
     Done,
 }

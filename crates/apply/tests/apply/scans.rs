@@ -211,6 +211,39 @@ fn the_limits_hold_for_the_whole_tree() {
 }
 
 #[test]
+fn keys_that_do_not_exist_at_the_revision_of_a_range_count_as_visited() {
+    let range = |revision, limit, count_only| {
+        Request::RequestRange(pb::RangeRequest {
+            revision,
+            limit,
+            count_only,
+            ..kv::range("m", "n")
+        })
+    };
+    let unborn = Member::with_keys(false);
+    let mut deleted = Member::with_keys(false);
+    // Each leaf of the index keeps a key, so that none can be skipped.
+    let mostly = (0..KEYS).filter(|number| number % 30 != 29);
+    let ops = mostly.map(|number| kv::delete(format!("m{number:03}"), ""));
+    deleted.txn(ops.map(Request::RequestDeleteRange).collect());
+    for (member, request) in [
+        (&unborn, range(1, 0, false)),
+        (&unborn, range(1, 1, false)),
+        (&unborn, range(1, 0, true)),
+        (&deleted, range(0, 0, false)),
+        (&deleted, delete("m", "n")),
+    ] {
+        let reader = member.applier.reader();
+        let limits = ReadLimits { keys: 10 * KEYS, ..ReadLimits::new(0, 0, usize::MAX) };
+        let measure = |copies| apply::measure(&reader, &tree(&request, copies), limits, &|| false);
+        assert!(measure(3).is_ok(), "{request:?}");
+        assert_eq!(measure(4), Err(MeasureError::Keys(1500)), "{request:?}");
+        assert!(apply::is_short(&reader, &tree(&request, 2)), "{request:?}");
+        assert!(!apply::is_short(&reader, &tree(&request, 3)), "{request:?}");
+    }
+}
+
+#[test]
 fn a_response_that_outgrows_its_limit_ends_with_an_error_and_the_writes_stay() {
     // The first range is deferred. The second lies between two of its changes, and cannot be.
     for requests in [vec![put("a"), range("n", 0)], vec![put("m"), range("n", 0), put("m1")]] {

@@ -369,7 +369,8 @@ impl Users {
         self.check_with(id, |reader, user| reader.check_write(user, key))
     }
 
-    fn check_with(
+    /// Runs a check for the user of a call, by this reactor's users and roles.
+    pub(crate) fn check_with(
         &mut self,
         id: CredentialsId,
         check: impl FnOnce(&auth::Reader, &Identity) -> Result<(), Error>,

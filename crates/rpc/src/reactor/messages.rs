@@ -364,7 +364,7 @@ impl EventLoop {
     fn on_worker_result(&mut self, worker_result: WorkerResult) {
         let call = worker_result.call;
         let result = match call.rpc {
-            _ if call.measurement == Measurement::Due => {
+            _ if matches!(call.measurement, Measurement::Tentative | Measurement::Final) => {
                 // A write is not proposed after its call has ended.
                 if !self.is_open(call.key) {
                     return;

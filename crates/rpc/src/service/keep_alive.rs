@@ -14,13 +14,6 @@ use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{PendingCommand, ReactorState, ReadOp};
 
-/// The maximum number of in-flight keep-alives of one stream that failed their first check. They
-/// wait for apply, where nothing else bounds their memory. After the first of them this member is
-/// up to date, so later permitted ones pass immediately.
-const RECHECKS_MAX: usize = 256;
-/// After this many keep-alives a stream pauses until the reactor's next iteration, so that a flood
-/// leaves CPU time for other clients.
-const REQUESTS_PER_ITERATION_MAX: usize = 256;
 /// The queues of a stream keep capacity for this many keep-alives after a burst.
 const RETAINED_CAPACITY_MAX: usize = 256;
 
@@ -80,14 +73,14 @@ impl KeepAlive {
     /// Whether the CPU and memory budgets allow another keep-alive. One may always be in flight,
     /// because its result starts the next ones.
     fn can_start(&self, reactor: &ReactorState, call: &CallInfo) -> bool {
-        if self.started_since_pause >= REQUESTS_PER_ITERATION_MAX {
+        if self.started_since_pause >= knobs::KEEP_ALIVES_PER_ITERATION_MAX.get() {
             return false;
         }
         if self.in_flight >= 256 && known_bug!("keep-alives-capped") {
             return false;
         }
         self.in_flight == 0
-            || (self.rechecks_in_flight < RECHECKS_MAX
+            || (self.rechecks_in_flight < knobs::KEEP_ALIVE_RECHECKS_MAX.get()
                 && submit::can_forward_to_leader(reactor, call))
     }
 
@@ -105,7 +98,7 @@ impl KeepAlive {
         self.pending.push_back(PendingKeepAlive { id, revision, is_rechecked, result: None });
         self.in_flight += 1;
         self.started_since_pause += 1;
-        if self.started_since_pause == REQUESTS_PER_ITERATION_MAX {
+        if self.started_since_pause == knobs::KEEP_ALIVES_PER_ITERATION_MAX.get() {
             reactor.pending.paused_keep_alives.push(call.key);
         }
         if is_rechecked {

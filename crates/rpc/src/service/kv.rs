@@ -186,9 +186,7 @@ pub(crate) fn delete_range(
         return Err(Error::EmptyKey.into());
     }
     if delete.prev_kv && !delete.range_end.is_empty() {
-        let op = pb::request_op::Request::RequestDeleteRange(super::decode(request)?);
-        let success = vec![pb::RequestOp { request: Some(op) }];
-        let txn = pb::TxnRequest { success, ..pb::TxnRequest::default() };
+        let txn = read_limits::txn_of_deletion(super::decode(request)?);
         if let Some(next) = read_limits::admit(reactor, call, request, &txn)? {
             return Ok(next);
         }

@@ -14,10 +14,6 @@ use crate::reactor_state::{
     Attachment, CONSENSUS_QUEUE_FULL, PendingCommand, ReactorState, ReadOp,
 };
 
-/// The revocation of a lease with more keys is assumed to take time, like the deletion of a long
-/// range.
-const SHORT_LEASE_KEYS_MAX: usize = 128;
-
 /// `LeaseGrant`: this member chooses the ID if the client has not. A TTL that is too long is
 /// rejected only when the entry is applied, as in etcd, so that the Raft index grows in the same
 /// way.
@@ -42,7 +38,10 @@ pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     let pb::LeaseRevokeRequest { id } = decode_for_voter(reactor, request)?;
     reactor.observer.start_request(call, || operation::lease_revoke(id));
     let key_count = reactor.link.leases.table().attached(id);
-    let scope = reactor.pending.proposals.range_scope(call, || key_count <= SHORT_LEASE_KEYS_MAX);
+    let scope = reactor
+        .pending
+        .proposals
+        .range_scope(call, || key_count <= knobs::SHORT_LEASE_KEYS_MAX.get());
     submit::propose_with(reactor, call, OpRef::LeaseRevoke(request), Attachment::Scan(scope))
 }
 

@@ -118,10 +118,7 @@ pub(crate) fn serve_read_only(
     request: &pb::TxnRequest,
 ) -> Result<Next> {
     reactor.users.check_txn(call.credentials, request)?;
-    if reactor.is_inline
-        || !apply::is_short(&reactor.link.reader, request)
-        || !read_limits::is_small(reactor, request)
-    {
+    if reactor.is_inline || !read_limits::is_small(reactor, request) {
         return Ok(serve_on_worker(reactor, call, request.clone()));
     }
     let started_at = Instant::now();

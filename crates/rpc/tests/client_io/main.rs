@@ -16,6 +16,7 @@ mod hostile;
 mod hot_spots;
 mod http_fair_shares;
 mod keep_alives;
+mod large_writes;
 mod leaderless;
 mod limits;
 mod lock_retries;

@@ -766,7 +766,8 @@ impl Inner {
     }
 
     fn settle(&mut self, mut out: Output, inbox: &Inbox) {
-        if !out.membership.is_empty() {
+        let has_new_version = self.state.cluster().version() != self.applier.cluster().version();
+        if has_new_version || !out.membership.is_empty() {
             *self.state.cluster.write() = Arc::new(self.applier.cluster().clone());
         }
         let now = self.clock.monotonic();

@@ -21,10 +21,7 @@ use crate::observe::{Observer, ReadOutcome, RetainedMessage};
 use crate::task::password::AuthAttempt;
 use crate::{Link, Token};
 
-/// A larger request is accounted for individually, so that a rejection affects only its own call.
-/// Smaller ones are accounted for with their batch.
-const SMALL_REQUEST_BYTES_MAX: usize = 1 << 10;
-/// The logged cause when either reservation fails.
+/// The logged cause when a reservation fails.
 const READ_MEMORY_FULL: &str = "the reads that wait have reached their limit of memory";
 
 /// What to do once a linearizable read may be served.
@@ -200,7 +197,7 @@ impl Reads {
         link: &Link,
         observer: &mut Observer,
     ) -> Result<(), Error> {
-        if bytes <= SMALL_REQUEST_BYTES_MAX {
+        if bytes <= knobs::SMALL_READ_BYTES_MAX.get() {
             self.batch.small_request_bytes += bytes;
             return Ok(());
         }
