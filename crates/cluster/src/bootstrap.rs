@@ -44,14 +44,22 @@ impl Cluster {
     }
 
     /// Adopts the IDs of a running cluster's members, which are recognized by their peer URLs.
+    /// `name` is that of the joining member.
     ///
     /// # Errors
-    /// If the members are not the same, or cannot be told apart.
-    pub fn assign_ids(&mut self, existing: &Self, names: &Names) -> Result<(), InitialError> {
+    /// If the members are not the same, or the joining one cannot be told from another.
+    pub fn assign_ids(
+        &mut self,
+        existing: &Self,
+        name: &str,
+        names: &Names,
+    ) -> Result<(), InitialError> {
         if existing.members.len() != self.members.len() {
             return Err(InitialError::UnequalCount);
         }
-        let mut matches = BTreeMap::new();
+        let is_joining = |local: &&Member| local.name == name;
+        let mut matches: BTreeMap<u64, &Member> = BTreeMap::new();
+        let mut ambiguity = None;
         for member in existing.members.values() {
             let id = member.id;
             let urls = || member.peer_urls.join(" ");
@@ -60,12 +68,17 @@ impl Cluster {
                 .map_err(|reason| InitialError::NoMatch { id, urls: urls(), reason })?;
             // DIFF(etcd): etcd takes the first match, even twice. The member may then run under the
             // ID of another, or under one that the cluster does not know.
-            match locals[..] {
-                [local] if !matches.values().any(|taken| *taken == local) => {
-                    matches.insert(id, local);
+            if locals.len() > 1 || matches.values().any(|taken| *taken == locals[0]) {
+                let error = InitialError::Ambiguous { id, urls: urls() };
+                if locals.iter().any(is_joining) {
+                    return Err(error);
                 }
-                _ => return Err(InitialError::Ambiguous { id, urls: urls() }),
+                ambiguity = Some(error);
             }
+            matches.insert(id, locals[0]);
+        }
+        if let Some(error) = ambiguity.filter(|_| !matches.values().any(is_joining)) {
+            return Err(error);
         }
         let adopt = |(id, local): (u64, &Member)| (id, Member { id, ..local.clone() });
         self.members = matches.into_iter().map(adopt).collect();

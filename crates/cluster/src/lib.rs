@@ -23,6 +23,7 @@ mod json;
 pub mod lineage;
 mod member;
 mod names;
+pub mod old_peers;
 mod persist;
 mod proposal;
 mod reconfiguration;

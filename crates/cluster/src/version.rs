@@ -16,6 +16,8 @@ pub struct Version {
 impl Version {
     /// The version of a new cluster until those of all members are known.
     pub const CLUSTER_MIN: Self = Self::new(3, 0, 0);
+    /// The oldest release with which a member exchanges Raft messages.
+    pub const PEER_MIN: Self = Self::new(3, 5, 0);
     /// The oldest storage version that this release opens.
     pub const STORAGE_MIN: Self = Self::new(3, 5, 0);
     /// The newest storage version that this release opens.

@@ -18,6 +18,7 @@ mod error;
 mod first_start;
 mod force;
 mod force_flag;
+mod old_cluster;
 mod open;
 mod outrun;
 mod prepare;

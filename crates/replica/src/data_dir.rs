@@ -139,7 +139,8 @@ impl<D: Disk> DataDir<D> {
         wal::exists(&self.disk, &self.wal_dir)
     }
 
-    /// The data directory of which this one is a part, if this one has no data of its own.
+    /// The data directory whose `member`, `member/snap` or `member/wal` this one is, if this one
+    /// has no data of its own.
     pub fn enclosing(&self) -> Option<PathBuf> {
         let has_database = |dir: &Path| self.disk.exists(&dir.join("snap/db")).unwrap_or(false);
         let has_wal = |dir: &Path| wal::exists(&self.disk, &dir.join("wal")).unwrap_or(false);
@@ -147,7 +148,8 @@ impl<D: Disk> DataDir<D> {
             return None;
         }
         // The directory itself may be a link or a mount, and have any name.
-        let mut member_dirs = self.path.ancestors().filter(|dir| {
+        let levels = if self.path.ends_with("snap") || self.path.ends_with("wal") { 2 } else { 1 };
+        let mut member_dirs = self.path.ancestors().take(levels).filter(|dir| {
             if dir.ends_with(MEMBER) {
                 has_database(dir) || has_wal(dir)
             } else {

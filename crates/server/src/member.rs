@@ -221,7 +221,7 @@ impl Member {
         announce::configuration(config, resources, context.is_initialized);
         announce::host(config, resources);
 
-        let (disks, mut loaded) = Disks::open(context, clock, start_mode)?;
+        let (disks, mut loaded) = Disks::open(context, clock, start_mode, ports.peer_port())?;
         let failover_detector =
             SharedDetector::new(config, options.extra_settings.standby(), loaded.cluster.id());
         let standby = context.prepare_standby(&mut loaded, &failover_detector);

@@ -37,6 +37,11 @@ impl Ports {
         })
     }
 
+    /// The peer port, for a member that must answer its peers before it starts.
+    pub(crate) fn peer_port(&self) -> &PeerPort {
+        &self.peers
+    }
+
     /// The descriptors that the ports share with the connections to the leader.
     pub(crate) fn descriptors(&self) -> Arc<FdBudget> {
         Arc::clone(&self.limits.peers.descriptors)

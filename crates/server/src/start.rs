@@ -6,6 +6,7 @@ pub(crate) mod data_dir;
 pub(crate) mod discovery;
 pub(crate) mod failure;
 mod join;
+pub(crate) mod old_peers;
 pub(crate) mod resolve;
 pub(crate) mod restore;
 pub(crate) mod systemd_report;

@@ -109,7 +109,9 @@ pub(crate) fn identify(config: &Config, headers: &mut HeaderMap) {
     };
     set(SERVER_FROM, &hex(config.id));
     set(SERVER_VERSION, &config.version);
-    set(MIN_CLUSTER_VERSION, "3.0.0");
+    // DIFF(etcd): etcd sends 3.0.0. Older releases reject a request with this value, and so get no
+    // entry that would crash them.
+    set(MIN_CLUSTER_VERSION, &Version::PEER_MIN.to_string());
     set(CLUSTER_ID, &hex(config.cluster_id));
     set(PEER_URLS, &config.urls.join(","));
 }
@@ -138,10 +140,14 @@ pub(crate) fn check(
     let remote_version = version(headers, &SERVER_VERSION);
     let remote_min_version = version(headers, &MIN_CLUSTER_VERSION);
     let is_remote_too_old =
-        remote_version.is_none_or(|remote_version| remote_version.cluster() < Version::CLUSTER_MIN);
+        remote_version.is_none_or(|remote_version| remote_version.cluster() < Version::PEER_MIN);
     let is_local_too_old = remote_min_version
         .is_none_or(|remote_min_version| remote_min_version.cluster() > local_version.cluster());
+    let mismatch = Mismatch::Request { sender: parse_id(text(headers, &SERVER_FROM)) };
     if is_remote_too_old || is_local_too_old {
+        if !mismatch_log_limiter.try_acquire(mismatch, Instant::now()) {
+            return Err(Incompatible::Version);
+        }
         let remote = text(headers, &SERVER_FROM);
         let server_version =
             remote_version.map_or_else(String::new, |remote_version| remote_version.to_string());
@@ -150,7 +156,7 @@ pub(crate) fn check(
             "local-member-id" = hex(config.id),
             "local-member-cluster-id" = hex(config.cluster_id),
             "local-member-server-version" = config.version,
-            "local-member-server-minimum-cluster-version" = "3.0.0",
+            "local-member-server-minimum-cluster-version" = Version::PEER_MIN.to_string(),
             "remote-peer-server-name" = remote,
             "remote-peer-server-version" = server_version,
             "remote-peer-server-minimum-cluster-version" = text(headers, &MIN_CLUSTER_VERSION),
@@ -166,7 +172,6 @@ pub(crate) fn check(
     if remote_cluster_id == hex(config.cluster_id) {
         return Ok(());
     }
-    let mismatch = Mismatch::Request { sender: parse_id(text(headers, &SERVER_FROM)) };
     if mismatch_log_limiter.try_acquire(mismatch, Instant::now()) {
         warn!(
             "local-member-id" = hex(config.id),

@@ -75,7 +75,7 @@ pub use incoming::MinThroughput;
 pub use io::Connection;
 pub use keep_alive_batch::{KEEP_ALIVES_PER_REQUEST_MAX, LeasesPerRequest, Renewed};
 pub use metrics::{Collectors, Metrics};
-pub use non_member::{Declined, decline_or_donate};
+pub use non_member::{Declined, STARTING_HEADER, decline_or_donate};
 pub use pipeline::PIPELINE_MESSAGES_MAX;
 pub use repair_source::{Donor, Download};
 pub use secure::Tls;

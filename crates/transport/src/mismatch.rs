@@ -1,4 +1,4 @@
-//! Logs cluster ID mismatches, rate-limited and with the likely cause.
+//! Logs mismatches of cluster IDs and versions, rate-limited and with the likely cause.
 //!
 //! DIFF(etcd): etcd logs each rejected request, dozens a second, and names no cause.
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::http::PeerEndpoint;
+use cluster::Version;
 use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -18,6 +19,9 @@ use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, RAFT_TO, SERVER_FROM
 use crate::io::WriteTimeoutIo;
 use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, hex, repair_source, response};
 
+/// Marks the responses of [`decline_or_donate`], which a proxy's errors would otherwise resemble.
+pub const STARTING_HEADER: &str = "x-quorate-starting";
+
 impl Call {
     /// A request that delivers one Raft message. The receiver responds with status 204 if it
     /// accepts the message.
@@ -26,7 +30,7 @@ impl Call {
         let headers = [
             (SERVER_FROM, hex(message.from)),
             (SERVER_VERSION, api::ETCD_VERSION.to_owned()),
-            (MIN_CLUSTER_VERSION, cluster::Version::CLUSTER_MIN.to_string()),
+            (MIN_CLUSTER_VERSION, Version::PEER_MIN.to_string()),
             (CLUSTER_ID, hex(cluster_id)),
         ];
         let value = |text| HeaderValue::try_from(text).expect("ids and versions are ASCII");
@@ -46,6 +50,8 @@ pub struct Declined {
     pub peer_urls: Option<Vec<String>>,
     /// The ID of the sender, and that of the member to which it wanted to open a stream.
     pub ids: Option<(u64, u64)>,
+    /// The release of the sender, if it names a valid one.
+    pub release: Option<Version>,
 }
 
 /// Responds to one request on the peer port with the status 503 and `text`. Members treat this like
@@ -66,6 +72,7 @@ pub async fn decline_or_donate(
                 (Some(from), Some(to)) => Some((from, to)),
                 _ => None,
             },
+            release: Version::parse(headers::text(request.headers(), &SERVER_VERSION)),
         });
         let (head, mut body) = request.into_parts();
         let donor =
@@ -73,7 +80,13 @@ pub async fn decline_or_donate(
         async move {
             Ok::<_, Infallible>(match (response::reject_page(&head), donor) {
                 (Some(rejection), _) => rejection,
-                (None, None) => response::error(StatusCode::SERVICE_UNAVAILABLE, text),
+                (None, None) => {
+                    let mut response = response::error(StatusCode::SERVICE_UNAVAILABLE, text);
+                    response
+                        .headers_mut()
+                        .insert(STARTING_HEADER, HeaderValue::from_static("true"));
+                    response
+                }
                 (None, donor) => {
                     repair_source::serve(donor, PeerEndpoint::Records, &head, &caller, &mut body)
                         .await

@@ -207,7 +207,9 @@ pub(crate) fn check_response(
             let cluster = headers::text(response_headers, &headers::CLUSTER_ID);
             let mismatch = Mismatch::Post { cluster: headers::parse_id(cluster) };
             match rejection {
-                RejectedByPeer::IncompatibleVersion => {
+                RejectedByPeer::IncompatibleVersion
+                    if shared.mismatch_log_limiter.try_acquire(mismatch, Instant::now()) =>
+                {
                     error!("remote-peer-id" = hex(to), "request sent was ignored by peer");
                 }
                 RejectedByPeer::ClusterIdMismatch

@@ -197,12 +197,16 @@ impl Reader {
         let cluster = headers::parse_id(remote_cluster_id);
         let mismatch = Mismatch::Stream { cluster };
         match rejection {
-            RejectedByPeer::IncompatibleVersion => warn!(
-                "local-member-id" = hex(config.id),
-                "remote-peer-id" = hex(self.peer.id),
-                error = rejection.to_string(),
-                "request sent was ignored by remote peer due to server version incompatibility"
-            ),
+            RejectedByPeer::IncompatibleVersion
+                if mismatch_log_limiter.try_acquire(mismatch, Instant::now().into_std()) =>
+            {
+                warn!(
+                    "local-member-id" = hex(config.id),
+                    "remote-peer-id" = hex(self.peer.id),
+                    error = rejection.to_string(),
+                    "request sent was ignored by remote peer due to server version incompatibility"
+                );
+            }
             RejectedByPeer::ClusterIdMismatch
                 if mismatch_log_limiter.try_acquire(mismatch, Instant::now().into_std()) =>
             {

@@ -127,7 +127,7 @@ fn a_running_cluster_gives_its_ids() {
     let existing = Cluster::bootstrap(&initial("a=http://x:1,b=http://y:1"), "one").expect("ids");
     let join = |text: &str| {
         let mut local = Cluster::bootstrap(&initial(text), "two").expect("ids");
-        local.assign_ids(&existing, &Names::default()).map(|()| {
+        local.assign_ids(&existing, "b", &Names::default()).map(|()| {
             let ids: Vec<(u64, String)> =
                 local.members().map(|member| (member.id, member.name.clone())).collect();
             ids
@@ -170,8 +170,23 @@ fn a_joining_member_gets_no_id_from_an_ambiguous_name() {
         for (running, flag, joins) in cases {
             let existing = Cluster::bootstrap(&initial(running), token).expect("ids");
             let mut local = Cluster::bootstrap(&initial(flag), "other").expect("ids");
-            let assigned = local.assign_ids(&existing, &names).ok().map(|()| ids(&local));
+            let assigned = local.assign_ids(&existing, "b", &names).ok().map(|()| ids(&local));
             assert_eq!(assigned, joins.then(|| ids(&existing)), "{running} and {flag}");
         }
     }
+}
+
+#[test]
+fn other_members_that_resolve_alike_do_not_stop_a_join() {
+    let address = "10.0.0.1:1".parse().expect("an address");
+    let names: Names =
+        ["p:1", "q:1", "r:1", "s:1"].into_iter().map(|name| (name.into(), Ok(address))).collect();
+    let running = initial("a=http://p:1,b=http://q:1,c=http://10.0.0.3:1");
+    let existing = Cluster::bootstrap(&running, "one").expect("ids");
+    let flag = initial("a=http://r:1,b=http://s:1,c=http://10.0.0.3:1");
+    let mut local = Cluster::bootstrap(&flag, "two").expect("ids");
+    assert!(local.clone().assign_ids(&existing, "a", &names).is_err());
+    local.assign_ids(&existing, "c", &names).expect("its own URL is unique");
+    let id = |cluster: &Cluster| cluster.member_by_name("c").map(|member| member.id);
+    assert_eq!(id(&local), id(&existing));
 }

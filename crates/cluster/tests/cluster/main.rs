@@ -3,6 +3,7 @@
 mod denylist;
 mod initial;
 mod membership;
+mod old_peers;
 mod proposal;
 mod repair;
 mod stored;

@@ -34,6 +34,7 @@ mod mixed_cluster;
 mod names;
 mod observed;
 mod old_entries;
+mod old_peers;
 mod operator_errors;
 mod portable;
 mod ports;

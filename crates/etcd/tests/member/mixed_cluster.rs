@@ -36,14 +36,14 @@ fn failure(code: i32, error: Error) -> Option<Failure> {
 }
 
 /// Serves `/version` at a peer URL as this release of etcd does, until the tests end.
-fn mock_etcd(url: &str, release: &'static str) {
+pub(crate) fn mock_etcd(url: &str, release: &'static str, cluster: &'static str) {
     let listener = TcpListener::bind(url.trim_start_matches("http://")).expect("a free port");
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
             if head.first().is_some_and(|line| line.starts_with("GET /version ")) {
-                let body = format!(r#"{{"etcdserver":"{release}","etcdcluster":"3.7.0"}}"#);
+                let body = format!(r#"{{"etcdserver":"{release}","etcdcluster":"{cluster}"}}"#);
                 let length = body.len();
                 let _ = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n{body}");
             }
@@ -63,7 +63,7 @@ fn a_second_learner_is_accepted_until_a_member_is_etcd() {
 
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());
-    mock_etcd(&cluster.peer_url(replaced), "3.8.0");
+    mock_etcd(&cluster.peer_url(replaced), "3.8.0", "3.7.0");
     let rejected = add_learner(&client, cluster.peer_url(5));
     assert_eq!(rejected.err(), failure(9, Error::TooManyLearners));
     assert_eq!(cluster.server(leader).metrics()[UNSAFE_PEERS], 1.0);
@@ -85,7 +85,7 @@ fn authentication_stays_off_with_a_release_that_is_safe_only_without_it() {
     add_learner(&client, cluster.peer_url(3)).expect("a learner");
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());
-    mock_etcd(&cluster.peer_url(replaced), "3.6.8");
+    mock_etcd(&cluster.peer_url(replaced), "3.6.8", "3.7.0");
     // This request triggers a query for the members' releases.
     add_learner(&client, cluster.peer_url(4)).expect_err("no room beside etcd");
     let rejected = enable();

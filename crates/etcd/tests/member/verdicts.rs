@@ -63,7 +63,7 @@ fn restore_database(data: &Path) {
     fs::rename(restored.join(DB), data.join(DB)).expect("moved");
 }
 
-fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(crate) fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let Ok(entries) = fs::read_dir(path) else {
         return BTreeMap::from([(path.to_owned(), fs::read(path).expect("a file"))]);
     };

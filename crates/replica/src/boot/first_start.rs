@@ -45,18 +45,27 @@ impl FirstStart {
 impl<D: Disk> Opened<D> {
     /// Starts a member that has no state. A first start that was interrupted before anything was in
     /// the WAL is redone: without the entries that add the initial members, none of them could ever
-    /// be elected.
+    /// be elected. If the flags no longer name any peer, an interrupted join goes on under the IDs
+    /// in the WAL, as in etcd, and the leader dials the member.
     ///
     /// # Errors
     /// If the IDs are not those of the WAL, or not those that self-healing has admitted, or if the
     /// disk fails.
     pub fn begin(mut self, first_start: FirstStart, start: &Start) -> Result<Loaded<D>, Error> {
-        let FirstStart { ids, boot, peers } = first_start;
+        let FirstStart { ids, boot, peers } = match (self.logged_ids, start) {
+            (Some(ids), Start::Ordinary)
+                if ids != first_start.ids && first_start.peers.is_empty() =>
+            {
+                FirstStart { ids, boot: Boot::Join, ..first_start }
+            }
+            _ => first_start,
+        };
         if let Start::First(listed) = start
             && *listed != ids.node_id
         {
             return Err(Error::OtherId(*listed, ids.node_id));
         }
+        // DIFF(etcd): etcd ignores the flags, and runs under the IDs in the WAL without any member.
         if let Some(logged) = self.logged_ids.filter(|logged| *logged != ids) {
             return Err(Error::OtherLog { wal_dir: self.storage.dir.wal_dir, logged, wanted: ids });
         }

@@ -218,6 +218,13 @@ fn an_interrupted_first_start_is_repeated_only_under_its_ids() {
     assert!(matches!(begin(1, Start::Ordinary), Ok(1)));
     assert!(matches!(begin(2, Start::Ordinary), Err(boot::Error::OtherLog { .. })));
     assert!(matches!(begin(1, Start::Ordinary), Ok(1)));
+
+    // Some installers pass the flags of a join only once.
+    let (opened, _) = open(&disk, &Start::Ordinary).expect("opened");
+    let alone = FirstStart::found(&Cluster::from_members(7, [member(3)]), 3);
+    let loaded = opened.begin(alone, &Start::Ordinary).expect("the join goes on");
+    assert_eq!((loaded.member_id, loaded.cluster.id()), (1, 9));
+    assert!(matches!(loaded.boot, replica::Boot::Join));
 }
 
 fn learner(id: u64) -> Member {

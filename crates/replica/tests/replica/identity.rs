@@ -444,7 +444,7 @@ fn a_part_of_a_data_directory_is_recognized() {
     for path in ["/data/member", "/data/member/", "/data/member/snap", "/data/member/wal"] {
         assert_eq!(enclosing(path), Some("/data".into()), "{path}");
     }
-    for path in ["/data", "/data/other", "/other/member"] {
+    for path in ["/data", "/data/other", "/data/member/new", "/other/member"] {
         assert_eq!(enclosing(path), None, "{path}");
     }
 }

@@ -32,7 +32,7 @@ use crate::shared::spawn::{join, new_runtime};
 use crate::start::data_dir::lock;
 use crate::start::failure::StartFailure;
 use crate::start::systemd_report::StartReport;
-use crate::start::{discovery, resolve};
+use crate::start::{discovery, old_peers, resolve};
 use crate::{Config, LaunchError};
 
 /// The delay between two rounds of peer queries.
@@ -302,6 +302,12 @@ impl RecoveryLoop<'_> {
                             .first()
                             .map(mvcc::describe_corrupted_page);
                         warn!(reason, damaged = corrupted_range, unanswered = ?List::new(&failures), "self-heal: waiting");
+                        // A cluster of etcd 3.4 never gives a new member the answers that it needs.
+                        if self.recovery.cluster_id() == 0 {
+                            let urls = Vec::from_iter(self.recovery.urls());
+                            let client = &self.querier.peer_client;
+                            self.runtime.block_on(old_peers::check_cluster_at(&urls, client))?;
+                        }
                     }
                 }
                 Step::Refuse(rejection) => {

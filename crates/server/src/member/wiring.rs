@@ -19,10 +19,12 @@ use crate::config::options;
 use crate::heal::monitor::MonitorHandle;
 use crate::peers::Peers;
 use crate::ports::connection_limit::FdBudget;
+use crate::ports::peer_port::PeerPort;
 use crate::shared::Shared;
 use crate::standby::SharedDetector;
 use crate::start::data_dir::{self, Loaded};
 use crate::start::failure::StartFailure;
+use crate::start::old_peers::PeerAccess;
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
 use crate::storage::disk_guard::DiskGuard;
@@ -236,8 +238,9 @@ impl Disks {
         context: &LaunchContext<'_>,
         clock: OsClock,
         start_mode: &Start,
+        port: &PeerPort,
     ) -> Result<(Self, Loaded<MemberDisk>), StartFailure> {
-        let LaunchContext { config, security, options, .. } = context;
+        let LaunchContext { config, security, options, start_report: report, .. } = context;
         let max_wals = config.max_wals as usize;
         let guard = DiskGuard::new(config.files(), max_wals, config.request_timeout(), clock);
         let guarded_disk = || Layered::new(SystemDisk::default(), guard.clone());
@@ -245,8 +248,9 @@ impl Disks {
         let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         let v2_stage = options.extra_settings.v2_deprecation();
         let options = options::boot(config, options);
-        let tls = &security.peers;
-        let loaded = data_dir::load(&wal, &backend, config, &v2_stage, &options, tls, start_mode)?;
+        let peers = PeerAccess { tls: &security.peers, port, report };
+        let loaded =
+            data_dir::load(&wal, &backend, config, &v2_stage, &options, peers, start_mode)?;
         let memory_lock =
             if config.memory_mlock { Some(MemoryLock::new(&loaded.storage)) } else { None };
         let reclaimer = threads::reclaim::start(clock)?;

@@ -8,24 +8,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::old_peers::{OldPeer, ReleaseCheck};
 use cluster::releases::{Compatibility, Condition};
 use cluster::{Cluster, Contact, Member, PeerRelease};
 use futures_util::StreamExt as _;
 use metrics::{Metrics, optional};
 use platform::Throttle;
 use prometheus::{IntGauge, IntGaugeVec};
+use replica::identity::has_seen_run;
 use rpc::State;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use crate::peers::hedging::{is_connected, query_all};
 use crate::peers::http_client::{PeerHttpClient, VersionResponse};
 use crate::peers::requests::PeerRequests;
+use crate::shared::fatal::fatal;
 
 /// The time after which the warnings are logged again.
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The retry interval for a connected member that has not responded.
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
+/// The time between two searches for a peer of etcd 3.4.
+const OLD_PEER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The release and standby status of each member, by ID.
 type Responses = BTreeMap<u64, PeerInfo>;
@@ -96,6 +101,7 @@ impl FeatureUsage {
 /// Keeps [`rpc::State::peer_releases`] current. Runs as long as the runtime.
 // DIFF(etcd): etcd does not warn of a peer's patch release.
 pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
+    tokio::spawn(watch_for_old_peers(Arc::clone(&requests)));
     let state = &requests.state;
     // For each member that has responded, when its connection at that time was established.
     let mut responded = BTreeMap::new();
@@ -152,6 +158,35 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         let wake_at = log_throttle.due_at().filter(|_| all_responded);
         let wake_at = wake_at.unwrap_or_else(|| Instant::now() + RETRY_INTERVAL);
         let _ = timeout_at(wake_at, state.peer_releases().notified()).await;
+    }
+}
+
+/// Looks for a peer of etcd 3.4 that was silent at the start, until the cluster version rules one
+/// out. Such a peer never connects. A member that has never served exits, while etcd can still use
+/// its files. Any other goes on without that peer.
+async fn watch_for_old_peers(requests: Arc<PeerRequests>) {
+    let state = &requests.state;
+    let mut log_throttle = Throttle::new(LOG_REPEAT_INTERVAL);
+    while state.cluster().may_have_old_members() {
+        sleep(OLD_PEER_INTERVAL).await;
+        let cluster = state.cluster();
+        let client = PeerHttpClient::new(&requests.tls, requests.timeout);
+        let mut check = ReleaseCheck::new(&cluster, state.member_id);
+        let unconnected = check.peers().filter(|peer| !is_connected(state, peer.id));
+        let ask = |peer| client.release_of(peer, state.cluster_id);
+        let mut answers = query_all(unconnected, |_| true, ask);
+        while let Some((peer, answer)) = answers.next().await {
+            check.record(peer.id, answer.flatten());
+            let Err(error @ OldPeer::Runs { .. }) = check.verdict() else { continue };
+            if !has_seen_run(&state.cluster(), state.member_id) && !state.has_leader() {
+                fatal("this member cannot run in this cluster", &error);
+            }
+            if log_throttle.is_due(Instant::now()) {
+                let advice = "start this server in its place, or remove it";
+                warn!(%error, advice, "another member is excluded from the cluster");
+            }
+            break;
+        }
     }
 }
 

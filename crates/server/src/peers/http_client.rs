@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use api::http::PeerEndpoint;
+use cluster::old_peers::Answer as ReleaseAnswer;
 use cluster::{Cluster, Contact, InitialError, Member, PeerRelease, Version, hashes, hex};
 use http::{HeaderName, HeaderValue};
 use mvcc::KvHash;
@@ -11,7 +12,7 @@ use replica::comparison::{PeerHash, Standing};
 use tracing::warn;
 use transport::{
     AWAITS_REDUNDANCY_HEADER, Answer, Call, Connections, DATA_HEADER, HashKv, MAX_LEARNERS_HEADER,
-    PeerUrl, STANDBY_HEADER, Tls,
+    PeerUrl, STANDBY_HEADER, STARTING_HEADER, Tls,
 };
 
 use super::hedging::hedged_request;
@@ -110,6 +111,27 @@ impl PeerHttpClient {
         };
         let response = hedged_request(&member.peer_urls, query).await;
         response.map_err(|last| last.unwrap_or_else(|| io::Error::other(InitialError::NoUrls)))
+    }
+
+    /// Asks a member of the cluster `cluster_id` what it runs; `None` if it is silent. An old
+    /// release of another cluster may have its address, and counts as silent.
+    pub(crate) async fn release_of(
+        &self,
+        member: &Member,
+        cluster_id: u64,
+    ) -> Option<ReleaseAnswer> {
+        let query = |url| async move {
+            let response = self.get(url, PeerEndpoint::Version).await.map_err(drop)?;
+            if response.headers.contains_key(STARTING_HEADER) {
+                return Ok(ReleaseAnswer::Present);
+            }
+            let VersionResponse { release, cluster, .. } = VersionResponse::read(&response);
+            let answer = ReleaseAnswer::Running(release.ok_or(())?, cluster);
+            let is_foreign = answer.old_release().is_some()
+                && self.members(url).await.is_ok_and(|other| other.id() != cluster_id);
+            if is_foreign { Err(()) } else { Ok(answer) }
+        };
+        hedged_request(&member.peer_urls, query).await.ok()
     }
 
     /// The cluster as the member at `url` knows it.

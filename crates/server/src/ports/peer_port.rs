@@ -1,7 +1,7 @@
 //! The peer port: its listeners and its acceptor thread.
 
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::thread::{self, JoinHandle};
 
 use daemon::log::List;
 use rpc::ConnectionPermit;
@@ -12,6 +12,9 @@ use super::connection_limit::ConnectionLimit;
 use super::listener::{Listener, Stopper, accept_loop};
 use crate::shared::spawn::start_thread;
 use crate::{Config, LaunchError, Url};
+
+/// The name of the thread that accepts connections.
+const ACCEPTOR: &str = "peer-acceptor";
 
 /// Counts a connection to the peer port until it is dropped.
 pub(crate) struct PeerPermit {
@@ -77,19 +80,44 @@ impl PeerPort {
         serve: impl Fn(transport::Socket, PeerPermit, bool) + Send + 'static,
     ) -> Result<JoinHandle<()>, LaunchError> {
         let stopper = stopper.share();
-        start_thread("peer-acceptor", move || {
-            let on_accept = |socket, permit, is_secure| {
-                let socket = match socket {
-                    rpc::Socket::Tcp(stream) => transport::Socket::Tcp(stream),
-                    rpc::Socket::Unix(stream) => transport::Socket::Unix(stream),
-                };
-                serve(
-                    socket,
-                    PeerPermit { _connection: permit, short_lived: limit.acquire_if_short_lived() },
-                    is_secure,
-                );
-            };
-            accept_loop(&self.listeners, &limit, &stopper, on_accept);
+        start_thread(ACCEPTOR, move || self.accept_until_stopped(&limit, &stopper, serve))
+    }
+
+    /// Like [`PeerPort::accept`], but only while `work` runs. The port stays bound afterwards.
+    pub(crate) fn accept_while(
+        &self,
+        limit: &ConnectionLimit,
+        serve: impl Fn(transport::Socket, PeerPermit, bool) + Send,
+        work: impl FnOnce(),
+    ) -> Result<(), LaunchError> {
+        let stopper = Stopper::new().map_err(LaunchError::resources)?;
+        thread::scope(|scope| {
+            let accept = || self.accept_until_stopped(limit, &stopper, serve);
+            let acceptor = thread::Builder::new().name(ACCEPTOR.to_owned());
+            acceptor.spawn_scoped(scope, accept).map_err(LaunchError::resources)?;
+            work();
+            stopper.stop();
+            Ok(())
         })
+    }
+
+    fn accept_until_stopped(
+        &self,
+        limit: &ConnectionLimit,
+        stopper: &Stopper,
+        serve: impl Fn(transport::Socket, PeerPermit, bool),
+    ) {
+        let on_accept = |socket, permit, is_secure| {
+            let socket = match socket {
+                rpc::Socket::Tcp(stream) => transport::Socket::Tcp(stream),
+                rpc::Socket::Unix(stream) => transport::Socket::Unix(stream),
+            };
+            serve(
+                socket,
+                PeerPermit { _connection: permit, short_lived: limit.acquire_if_short_lived() },
+                is_secure,
+            );
+        };
+        accept_loop(&self.listeners, limit, stopper, on_accept);
     }
 }

@@ -15,9 +15,9 @@ use replica::boot::{self, FirstStart, Opened, Start};
 use replica::data_dir::DataDir;
 use replica::survey::Accepted;
 use tracing::{info, warn};
-use transport::Tls;
 
 use super::failure::StartFailure;
+use super::old_peers::{self, PeerAccess};
 use crate::Config;
 use crate::storage::defrag;
 
@@ -29,7 +29,7 @@ pub(crate) fn load<D: Disk>(
     config: &Config,
     v2_deprecation: &str,
     options: &boot::Options,
-    tls: &Tls,
+    peers: PeerAccess<'_>,
     start_mode: &Start,
 ) -> Result<Loaded<D>, StartFailure> {
     let dir = DataDir::new(backend_disk.clone(), &config.data_dir(), config.wal_dir.as_deref());
@@ -37,12 +37,15 @@ pub(crate) fn load<D: Disk>(
     let started_at = Instant::now();
     let choose_bootstrap = || match FirstStart::admitted(start_mode) {
         Some(bootstrap) => Ok(bootstrap),
-        None => first_start::from_config(config, tls),
+        None => first_start::from_config(config, peers.tls),
     };
     let mut bootstrap = None;
     let (mut opened, state) = lock::wait(&db_path, || {
         let prepared = boot::prepare(&dir, start_mode)?;
         restart::check_v2_keys(&prepared.v2_keys()?, v2_deprecation)?;
+        if let Some(cluster) = prepared.old_cluster(start_mode)? {
+            old_peers::check_restart(&cluster, config, peers)?;
+        }
         // DIFF(etcd): etcd creates the database before it contacts the other members, and leaves it
         // if they reject it or do not respond. k0s takes that file for proof that the member has
         // joined, and next starts it without the flags for joining.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use cluster::{Cluster, InitialCluster, Member, Version};
 use daemon::log::List;
+use futures_util::future::join as join_futures;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use replica::TimeLimits;
 use replica::boot::{FirstStart, accepts_learners};
@@ -16,7 +17,7 @@ use tokio::time::timeout;
 use tracing::{error, info, warn};
 use transport::Tls;
 
-use super::resolve;
+use super::{old_peers, resolve};
 use crate::peers::emptied;
 use crate::peers::hedging::hedged_request;
 use crate::peers::http_client::{PeerHttpClient, PeerHttpError, VersionResponse};
@@ -48,7 +49,7 @@ pub(crate) fn join(
         block_on(member_list::up_to_date(existing_cluster, count, &urls, members_at))
             .map_err(LaunchError::resources)?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing_cluster));
-    cluster.assign_ids(&existing_cluster, &names).map_err(|err| {
+    cluster.assign_ids(&existing_cluster, &config.name, &names).map_err(|err| {
         log_membership_mismatch(config, &existing_cluster);
         LaunchError::OtherMembers(format!("{}: {err}", describe(&existing_cluster)))
     })?;
@@ -56,9 +57,14 @@ pub(crate) fn join(
     if has_seen_run(&existing_cluster, local_id) {
         return Err(refuse(local_id, &urls, &peer_client()));
     }
-    if !block_on(is_compatible(config, &cluster, local_id, peer_client()))
-        .map_err(LaunchError::resources)?
-    {
+    let client = peer_client();
+    let checks = join_futures(
+        old_peers::check_join(&existing_cluster, local_id, &client),
+        is_compatible(config, &cluster, local_id, peer_client()),
+    );
+    let (old_peers, is_compatible) = block_on(checks).map_err(LaunchError::resources)?;
+    old_peers?;
+    if !is_compatible {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
     if !accepts_learners(&existing_cluster, config.max_learners) {
@@ -96,8 +102,9 @@ fn log_membership_mismatch(config: &Config, existing_cluster: &Cluster) {
     );
 }
 
-/// Refuses the first start of an initial member if the first peer that responds has seen it run.
-/// That leaves no files. The [identity check](replica::identity) asks all peers, also later ones.
+/// Refuses the first start of an initial member if the first peer that responds has seen it run, or
+/// if a peer runs etcd 3.4. That leaves no files. The [identity check](replica::identity) asks all
+/// peers, also later ones.
 pub(crate) fn check_bootstrap(
     cluster: &Cluster,
     local: &Member,
@@ -108,11 +115,17 @@ pub(crate) fn check_bootstrap(
     let urls = remote_peer_urls(cluster, &local.name);
     let peer_client = || PeerHttpClient::new(tls, TimeLimits::GRACE);
     let in_flight = fetch_cluster(&urls, peer_client(), false);
-    match block_on(async { timeout(TimeLimits::GRACE, in_flight).await }) {
-        Ok(Ok(Ok(existing_cluster))) if has_seen_run(&existing_cluster, local.id) => {
+    let client = peer_client();
+    let checks = join_futures(
+        async { timeout(TimeLimits::GRACE, in_flight).await },
+        old_peers::check_bootstrap(cluster, local.id, &client),
+    );
+    let (members, old_peers) = block_on(checks).map_err(LaunchError::resources)?;
+    match members {
+        Ok(Ok(existing_cluster)) if has_seen_run(&existing_cluster, local.id) => {
             Err(refuse(local.id, &urls, &peer_client()))
         }
-        _ => Ok(()),
+        _ => old_peers,
     }
 }
 

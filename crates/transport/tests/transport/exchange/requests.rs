@@ -15,6 +15,8 @@ const CASES: &[Case] = &[
     ("POST /raft", "", "", &["HTTP/1.1 412 ", "x-etcd-cluster-id: c1\r\n", "\r\n\r\nincompatible version\n"]),
     ("POST /raft", "X-Server-Version: 3.7.5\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c2\r\n", "", &["HTTP/1.1 412 ", "x-etcd-cluster-id: c1\r\n", "content-type: text/plain; charset=utf-8\r\n", "\r\n\r\ncluster ID mismatch\n"]),
     ("POST /raft", "X-Server-Version: 2.3.8\r\nX-Min-Cluster-Version: 2.1.0\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 ", "\r\n\r\nincompatible version\n"]),
+    ("POST /raft", "X-Server-Version: 3.4.23\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 ", "\r\n\r\nincompatible version\n"]),
+    ("GET /raft/stream/message/2", "X-Server-Version: 3.4.23\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 ", "incompatible version\n"]),
     ("POST /raft", "X-Server-Version: 4.0.0\r\nX-Min-Cluster-Version: 3.8.0\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 ", "\r\n\r\nincompatible version\n"]),
     ("POST /raft", "X-Server-Version: junk\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 "]),
     ("POST /raft", VALID_HEADERS, "\x0f", &["HTTP/1.1 400 ", "\r\n\r\nerror unmarshalling raft message\n"]),
