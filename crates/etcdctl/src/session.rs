@@ -188,8 +188,8 @@ impl Session {
         Ok(())
     }
 
-    /// Goes on without the value of a flag's variable. A switch is then off, as in upstream etcdctl,
-    /// so an `insecure-` flag cannot stay on by mistake.
+    /// Goes on without the value of a flag's variable. A switch is then off, as in upstream
+    /// etcdctl, so an `insecure-` flag cannot stay on by mistake.
     ///
     /// DIFF(etcd): upstream etcdctl is silent, takes zero for a timeout, and goes on even if it
     /// then asks other members than the variable names.

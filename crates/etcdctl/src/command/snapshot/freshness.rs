@@ -41,7 +41,7 @@ pub(super) async fn check(
         return Err(error);
     }
     let client = client.with_timeout(timeout);
-    let mut is_survivor = pin!(async {
+    let mut probing = pin!(async {
         tokio::time::sleep(PROBE_DELAY).await;
         let Ok(list) = client.member_list_serializable().await else { return false };
         let own_id = list.header.map_or(0, |header| header.member_id);
@@ -50,10 +50,10 @@ pub(super) async fn check(
     let mut read = pin!(catch_up(&client, endpoint));
     let (result, is_survivor) = tokio::select! {
         result = &mut read => {
-            let is_survivor = result.is_err() && is_survivor.await;
+            let is_survivor = result.is_err() && probing.await;
             (result, is_survivor)
         }
-        is_survivor = &mut is_survivor => match is_survivor {
+        is_survivor = &mut probing => match is_survivor {
             true => return Ok(Freshness::Survivor),
             false => (read.await, false),
         },
@@ -96,7 +96,7 @@ async fn probe(address: &str, timeout: Duration) -> Probe {
 ///
 /// A voter must refuse at all its URLs. But peer or client URLs count only if the member `own_id`
 /// accepts at one of that kind, because a firewall or a tunnel may hide such ports from this
-/// machine. A URL that it shares, such as that of a load balancer, says nothing about another voter.
+/// machine. A URL that it shares, such as a load balancer's, says nothing about another voter.
 async fn is_quorum_down(
     members: &[Member],
     own_id: u64,
