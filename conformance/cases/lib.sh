@@ -141,6 +141,8 @@ add_users() {
 
 # Members.
 
+is_ours() { [[ ! $etcd -ef $official/etcd ]]; }
+
 # launch N PROGRAM [FLAG...]: starts a server with only these flags.
 launch() {
     "${@:2}" >>"log$1" 2>&1 &

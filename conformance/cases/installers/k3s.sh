@@ -3,6 +3,8 @@
 # node promotes learners, and removes one that makes no progress. Each start defragments the member, and clears its alarm.
 . "$(dirname "$0")/../lib.sh"
 use_tls
+# RKE2 names an output that only its own build of etcd knows.
+if is_ours; then output=nonblock:stderr; else output=stderr; fi
 
 # server N [STATE]: starts a member. A restart has no state, and its file names neither the cluster nor the advertised peer URL.
 server() {
@@ -23,7 +25,7 @@ ${2:+initial-cluster: $cluster}
 ${2:+initial-cluster-state: $2}
 snapshot-count: 10000
 logger: zap
-log-outputs: [stderr]
+log-outputs: ['$output']
 socket-options: {reuse-address: true, reuse-port: true}
 bootstrap-defrag-threshold-megabytes: 100
 experimental-initial-corrupt-check: true
@@ -50,6 +52,7 @@ check() {
 cluster_of 1
 server 1 new
 check 1
+eventually grep -q 'ready to serve client requests' log1
 ctl 1 put a 1
 
 # A learner that never starts keeps the next node waiting, until it is removed.

@@ -4,6 +4,10 @@
 . "$(dirname "$0")/../lib.sh"
 use_tls
 suites=TLS_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256
+gates=InitialCorruptCheck=true,StopGRPCServiceOnDefrag=true,LeaseCheckpoint=true,LeaseCheckpointPersist=true
+# Of etcd's builds, only OpenShift's knows this gate.
+if is_ours; then gates+=,NonBlockingDefrag=true; fi
+
 secure_metrics_url() { echo "https://127.0.0.1:$(($1 + 1))978"; }
 
 # pod N STATE
@@ -12,7 +16,7 @@ pod() {
         ETCD_CIPHER_SUITES=$suites ETCD_TLS_MIN_VERSION=TLS1.2 launch "$1" "$etcd" "${tls_flags[@]}" --metrics=extensive \
         --{listen,advertise}-client-urls="$(client_url "$1")" --{listen,initial-advertise}-peer-urls="$(peer_url "$1")" \
         --listen-client-http-urls="https://127.0.0.1:$(($1 + 1))381" --listen-metrics-urls="$(secure_metrics_url "$1")" \
-        --feature-gates=InitialCorruptCheck=true,StopGRPCServiceOnDefrag=true,LeaseCheckpoint=true,LeaseCheckpointPersist=true
+        --feature-gates="$gates"
 }
 
 cluster_of 1
