@@ -131,8 +131,9 @@ pub(crate) fn parse_as_each_source(text: &str) -> usize {
 /// The settings of the sources, which take the place of this process's own variables.
 fn read_invocation(sources: &[Source<'_>], process_env: Environment) -> Result<Invocation, String> {
     if sources.is_empty() {
+        let godebug = std::env::var("GODEBUG").map(|value| ("GODEBUG".to_owned(), value));
         return Ok(Invocation {
-            variables: process_env.into_iter().collect(),
+            variables: process_env.into_iter().chain(godebug).collect(),
             ..Invocation::default()
         });
     }
@@ -155,9 +156,13 @@ fn check(arguments: &[String], environment: &Environment, godebug: &str) -> Vec<
     match options::read(&flags, environment) {
         Ok(Action::Run(options)) => {
             let (errors, warnings) = warnings::collect(|| {
-                check_options(&options).into_iter().chain(godebug_problem(&options.config, godebug))
+                let mut errors = check_options(&options);
+                let godebug_error = godebug_problem(&options.config, godebug)
+                    .filter(|new| errors.iter().all(|known| !known.message.contains(&new.message)));
+                errors.extend(godebug_error);
+                errors
             });
-            problems.extend(errors.chain(warnings));
+            problems.extend(errors.into_iter().chain(warnings));
         }
         Ok(Action::Version) => {
             problems.push(Problem::error("with --version, the server prints its version and ends"));
@@ -229,7 +234,7 @@ fn usage_problem(error: UsageError) -> Problem {
     }
 }
 
-/// The launch checks only this process's own `GODEBUG`, and not that of a source.
+/// The preflight checks only this process's own `GODEBUG`, and not for listeners with auto TLS.
 fn godebug_problem(config: &server::Config, godebug: &str) -> Option<Problem> {
     if !config.has_client_tls_url() && !config.has_peer_tls_url() {
         return None;

@@ -99,6 +99,16 @@ fn a_refused_setting_is_no_fatal_error() {
 }
 
 #[test]
+fn check_config_judges_godebug_as_a_start_does() {
+    let scratch = Scratch::new("godebug-check");
+    let flags = ["check-config", "--auto-tls", "--listen-metrics-urls=https://127.0.0.1:0"];
+    for (godebug, code) in [("tlskex=pq", 1), ("fips140=on", 0)] {
+        let end = Launch::bare(scratch.path()).flags(&flags).env("GODEBUG", godebug).end();
+        assert_eq!(end.code(), code, "{godebug}");
+    }
+}
+
+#[test]
 fn a_cluster_that_does_not_fit_its_member_is_rejected() {
     let scratch = Scratch::new("bootstrap");
     for (flags, expected) in [
