@@ -31,8 +31,6 @@ use crate::url::PeerUrl;
 
 /// The minimum interval between dial attempts.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
-/// The owner may pause an append stream after the message that completes this many bytes.
-const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// Why a stream can't be opened.
 #[derive(Debug, thiserror::Error)]
@@ -290,7 +288,9 @@ impl Reader {
                     self.deliver(message);
                 }
                 match self.stream {
-                    StreamType::Append if bytes_since_pause >= READ_AHEAD_BYTES => {
+                    StreamType::Append
+                        if bytes_since_pause >= knobs::PEER_READ_AHEAD_BYTES.get() =>
+                    {
                         bytes_since_pause = 0;
                         if self.pause(response).await? == Resume::NewStream {
                             return Ok(());

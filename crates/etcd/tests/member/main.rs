@@ -23,6 +23,7 @@ mod healing_repair;
 mod healing_status;
 mod hosts;
 mod index_cache;
+mod knobs;
 mod large_hosts;
 mod leaders;
 mod live_settings;

@@ -25,9 +25,6 @@ use super::{Proxy, http_handlers, service};
 
 const READ_BYTES: usize = 32 << 10;
 const WRITE_SLICES: usize = 32;
-/// After writing this many bytes, a connection yields, so that the runtime can read the members'
-/// sockets, which may have events for it.
-const ITERATION_BYTES_MAX: usize = 256 << 10;
 
 /// Serves a connection until it ends. `initial_bytes` is what was read from it already.
 pub(super) async fn serve(
@@ -107,7 +104,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut connection_state = self.connection_state.borrow_mut();
         let mut iteration_bytes = 0;
-        while iteration_bytes < ITERATION_BYTES_MAX {
+        while iteration_bytes < knobs::PROXY_ITERATION_BYTES_MAX.get() {
             let output = connection_state.http2.output();
             let socket = Pin::new(&mut self.socket);
             if !output.has_remaining() {
