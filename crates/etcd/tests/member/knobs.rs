@@ -12,28 +12,19 @@ const KEYS: u8 = 30;
 fn write(client: &Client) {
     for round in 0..3 {
         for key in 1..=KEYS {
-            client
-                .put(&[key], &vec![round; 10 * usize::from(key)])
-                .expect("put");
+            client.put(&[key], &vec![round; 10 * usize::from(key)]).expect("put");
         }
     }
-    let (key, range_end) = (vec![10].into(), vec![20].into());
-    let deletion = pb::DeleteRangeRequest {
-        key,
-        range_end,
-        prev_kv: true,
-    };
+    let key = vec![10].into();
+    let range_end = vec![20].into();
+    let deletion = pb::DeleteRangeRequest { key, range_end, prev_kv: true };
     let deleted: pb::DeleteRangeResponse =
         client.call("KV/DeleteRange", &deletion).expect("delete");
     assert_eq!(deleted.prev_kvs.len(), 10);
-    let compaction = pb::CompactionRequest {
-        revision: 50,
-        physical: true,
-    };
+    let compaction = pb::CompactionRequest { revision: 50, physical: true };
     let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
-    let _: pb::DefragmentResponse = client
-        .call("Maintenance/Defragment", &pb::DefragmentRequest {})
-        .expect("defragmented");
+    let _: pb::DefragmentResponse =
+        client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("defragmented");
 }
 
 #[test]
@@ -51,21 +42,14 @@ fn the_knobs_change_neither_the_data_nor_its_hash() {
         write(&server.client());
         let log = server.terminate().lines.concat();
         // Without this line, the suites would pass on a build that ignores the seed.
-        assert!(
-            seed.is_none_or(|seed| log.contains(&knobs::describe(seed))),
-            "{log}"
-        );
+        assert!(seed.is_none_or(|seed| log.contains(&knobs::describe(seed))), "{log}");
 
         // The files do not depend on the values with which they were written.
         let server = start(seed.map(|seed| seed + 1));
         let client = server.client();
-        let hash: pb::HashKvResponse = client
-            .call("Maintenance/HashKV", &pb::HashKvRequest::default())
-            .expect("a hash");
+        let hash: pb::HashKvResponse =
+            client.call("Maintenance/HashKV", &pb::HashKvRequest::default()).expect("a hash");
         (client.all().expect("the keys"), hash.hash)
     });
-    assert!(
-        results.iter().all(|result| *result == results[0]),
-        "{results:?}"
-    );
+    assert!(results.iter().all(|result| *result == results[0]), "{results:?}");
 }
