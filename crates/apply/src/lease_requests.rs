@@ -49,11 +49,7 @@ impl LeaseChange {
     #[inline]
     #[must_use]
     pub fn of(entry: &Entry) -> Option<(Self, Vec<i64>)> {
-        let is_other = entry.data.first().is_none_or(|tag| KEY_TAGS.contains(tag));
-        if is_other || entry.entry_type != EntryType::Normal {
-            return None;
-        }
-        Self::read(&entry.data)
+        if is_plain(entry) { None } else { Self::read(&entry.data) }
     }
 
     /// Decodes a request as apply does, retrying without the unknown fields.
@@ -80,4 +76,37 @@ impl LeaseChange {
             _ => None,
         })
     }
+}
+
+/// Whether an entry changes users or roles, or turns authentication on or off, unless apply rejects
+/// it. One that cannot be decoded at once counts as such.
+#[inline]
+#[must_use]
+pub fn may_change_users(entry: &Entry) -> bool {
+    !is_plain(entry)
+        && InternalRequestRef::decode(&entry.data).map_or(true, |request| {
+            matches!(
+                request.op,
+                Some(
+                    OpRef::AuthEnable(_)
+                        | OpRef::AuthDisable(_)
+                        | OpRef::AuthUserAdd(_)
+                        | OpRef::AuthUserDelete(_)
+                        | OpRef::AuthUserChangePassword(_)
+                        | OpRef::AuthUserGrantRole(_)
+                        | OpRef::AuthUserRevokeRole(_)
+                        | OpRef::AuthRoleAdd(_)
+                        | OpRef::AuthRoleDelete(_)
+                        | OpRef::AuthRoleGrantPermission(_)
+                        | OpRef::AuthRoleRevokePermission(_)
+                )
+            )
+        })
+}
+
+/// Whether the first byte of an entry shows that it is about neither leases nor users.
+#[inline]
+fn is_plain(entry: &Entry) -> bool {
+    entry.data.first().is_none_or(|tag| KEY_TAGS.contains(tag))
+        || entry.entry_type != EntryType::Normal
 }

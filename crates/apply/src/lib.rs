@@ -46,7 +46,7 @@ pub use deferred_ranges::UnfinishedReply;
 pub use defrag_slots::{DefragNeed, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
 pub use entries::Observer;
 pub use execute::op_name;
-pub use lease_requests::{LeaseChange, LeaseRequests, LeasesDue};
+pub use lease_requests::{LeaseChange, LeaseRequests, LeasesDue, may_change_users};
 pub use measure::{MeasureError, ReadLimits, is_always_within_limits, measure};
 pub use message::{
     Alarm, Answer, Command, Compacted, DeleteOutcome, Input, LeaseTtl, OpOutcome, Outcome, Output,

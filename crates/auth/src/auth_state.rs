@@ -31,9 +31,8 @@ pub(crate) struct AuthState {
 pub(crate) struct Account {
     pub(crate) user: User,
     pub(crate) is_root: bool,
-    /// The auth revisions since which the user has existed, and has had this password. They are not
-    /// stored, so for a user who was read from a database they are that database's revision.
-    pub(crate) created_revision: u64,
+    /// The auth revision since which the user has had this password. It is not stored, so for a
+    /// user who was read from a database it is that database's revision.
     pub(crate) password_revision: u64,
 }
 
@@ -50,11 +49,10 @@ impl AuthState {
     pub(crate) fn put_user(&mut self, user: User) {
         let is_root = user.roles.binary_search_by(|role| role[..].cmp(ROOT.as_bytes())).is_ok();
         let old = self.account(&user.name);
-        let created_revision = old.map_or(self.revision, |old| old.created_revision);
         let password_revision = old
             .filter(|old| old.user.password == user.password)
             .map_or(self.revision, |old| old.password_revision);
-        let account = Account { user, is_root, created_revision, password_revision };
+        let account = Account { user, is_root, password_revision };
         self.users.insert(account.user.name.clone(), Arc::new(account));
     }
 

@@ -72,15 +72,6 @@ impl Reader {
         self.state.account(name.as_bytes()).is_some()
     }
 
-    /// Whether a user of the `earlier` state was deleted, even if the name is in use again.
-    #[must_use]
-    pub fn was_deleted_since(&self, earlier: &Self, name: &str) -> bool {
-        let created_at = |reader: &Self| {
-            reader.state.account(name.as_bytes()).map(|account| account.created_revision)
-        };
-        created_at(earlier).is_some_and(|revision| created_at(self) != Some(revision))
-    }
-
     /// Whether the user may have been deleted, or got another password, after authenticating.
     #[must_use]
     pub fn is_revoked(&self, identity: &Identity) -> bool {

@@ -119,9 +119,10 @@ pub struct Create {
     pub prev_kv: bool,
     /// Whether the RPC layer may split large responses; copied into each response with events.
     pub fragment: bool,
-    /// The user's name, which is empty for an anonymous client. The watcher is cancelled at the
-    /// first event that this user may not read. With `None` it is never checked.
-    pub user: Option<Arc<str>>,
+    /// The watcher is cancelled at the first event that this user may not read. A new password
+    /// after the identity's revision forbids all events, unless that is 0, as for a certificate.
+    /// With `None` the watcher is never checked.
+    pub user: Option<auth::Identity>,
 }
 
 /// A command from the RPC layer to the hub.
@@ -129,6 +130,13 @@ pub struct Create {
 pub enum Command {
     /// Creates a watcher.
     Create(Create),
+    /// Rejects a creation that the caller has denied, after the responses to earlier commands.
+    Deny {
+        /// The stream of the request.
+        stream: StreamId,
+        /// Why the user may not create the watcher.
+        error: api::Error,
+    },
     /// Cancels a watcher. The response is [`Kind::Canceled`] if the watcher exists.
     Cancel {
         /// The stream of the watcher.
@@ -230,6 +238,9 @@ pub enum WatchRejection {
     /// `key` is not below `range_end`.
     #[error("mvcc: watcher range is empty")]
     EmptyRange,
+    /// See [`Command::Deny`].
+    #[error("{}", api::Status::from(*.0))]
+    Denied(api::Error),
 }
 
 /// Tells apply whether any watcher wants previous key-value pairs.

@@ -98,6 +98,17 @@ pub trait Call: Debug {
     fn data(&self) -> &Bytes;
     /// The keys that the write touches.
     fn key_scope(&self) -> KeyScope;
+
+    /// See [`Proposal::checked_at`].
+    fn checked_at(&self) -> u64 {
+        0
+    }
+
+    /// The write as a proposal with this ID.
+    #[inline]
+    fn proposal(&self, id: u64) -> Proposal {
+        Proposal { id, data: self.data().clone(), checked_at: self.checked_at() }
+    }
 }
 
 /// The state and the limits of the member, which its threads share.
@@ -248,7 +259,7 @@ impl<C: Call> Admission<C> {
             } else {
                 None
             };
-            self.batch.push(Proposal { id, data: call.data().clone() });
+            self.batch.push(call.proposal(id));
             memory
         };
         self.writes.insert(id, PendingWrite { call, deadline, grant, _memory: memory });
@@ -358,7 +369,7 @@ impl<C: Call> Admission<C> {
             // long would take effect and fail.
             write.deadline = Some(deadline_of(&write.call, member, now));
             self.write_locations.remove(&write.call.key());
-            self.batch.push(Proposal { id, data: write.call.data().clone() });
+            self.batch.push(write.call.proposal(id));
         }
     }
 
@@ -461,7 +472,7 @@ impl<C: Call> Admission<C> {
         if !is_open || is_expired(call.deadline(), now) {
             return self.take(id);
         }
-        self.batch.push(Proposal { id, data: call.data().clone() });
+        self.batch.push(call.proposal(id));
         None
     }
 

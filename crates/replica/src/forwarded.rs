@@ -135,6 +135,13 @@ impl Forwarded {
         self.term_min = self.term_min.min(term);
     }
 
+    /// Forgets a proposal that the leader of `term` has turned back. Returns whether it was in
+    /// flight in that term.
+    pub(crate) fn take(&mut self, id: u64, term: u64) -> bool {
+        self.in_flight.get(&id).is_some_and(|proposal| proposal.term == term)
+            && self.in_flight.remove(&id).is_some()
+    }
+
     /// Takes the next committed entries, and returns the IDs of the proposals that they prove lost.
     pub(crate) fn handle_committed(&mut self, entries: &[Entry]) -> Vec<u64> {
         // If another member's request has the same ID, ours is never reported. That is safe.
@@ -230,6 +237,6 @@ fn is_request_of(request_id: u64, member_id: u64) -> bool {
     request_id >> MEMBER_PREFIX_SHIFT == member_id & u64::from(u16::MAX)
 }
 
-fn request_id(data: &[u8]) -> Option<u64> {
+pub(crate) fn request_id(data: &[u8]) -> Option<u64> {
     InternalRequestRef::decode(data).ok().map(|request| request.id)
 }

@@ -99,7 +99,7 @@ impl ApplyNotifications {
         }
         if !out.proposals.is_empty() {
             let proposals =
-                out.proposals.drain(..).map(|data| Proposal { id: self.proposal_id, data });
+                out.proposals.drain(..).map(|data| Proposal::new(self.proposal_id, data));
             self.requests.push_back(Event::Propose(proposals.collect()));
         }
     }

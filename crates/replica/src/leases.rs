@@ -66,6 +66,8 @@ pub(crate) struct Leases {
     table: lease::Reader,
     primary: Primary,
     unapplied: UnappliedLeaseEntries,
+    /// No later entry of the log changes users or roles.
+    users_changed_at: u64,
     /// The applied index up to which the primary lessor has followed the Raft log.
     applied_index: u64,
     /// Requests that have arrived since the last [`Leases::advance`], which timestamps them.
@@ -135,6 +137,7 @@ impl Leases {
             table: options.leases.clone(),
             primary,
             unapplied: UnappliedLeaseEntries::default(),
+            users_changed_at: applied.max(1),
             applied_index: applied,
             new_requests: Vec::new(),
             unconfirmed: VecDeque::new(),
@@ -168,6 +171,15 @@ impl Leases {
     #[inline]
     pub(crate) fn handle_appended(&mut self, entries: &[Entry]) {
         self.unapplied.append(entries);
+        if let Some(change) = entries.iter().rfind(|entry| apply::may_change_users(entry)) {
+            self.users_changed_at = change.index;
+        }
+    }
+
+    /// See [`Replica::users_changed_at`](crate::Replica::users_changed_at).
+    #[inline]
+    pub(crate) fn users_changed_at(&self) -> u64 {
+        self.users_changed_at
     }
 
     #[inline]

@@ -11,6 +11,19 @@ pub struct Proposal {
     pub id: u64,
     /// The encoded `InternalRaftRequest`.
     pub data: Bytes,
+    /// If not 0, the proposer has checked its caller by the users and roles of this applied index.
+    /// Unless the leader finds that they are still current, the proposal is
+    /// [refused](Effect::Refused) with [`api::Error::AuthOldRevision`].
+    pub checked_at: u64,
+}
+
+impl Proposal {
+    /// A request that depends on no check of its caller.
+    #[inline]
+    #[must_use]
+    pub fn new(id: u64, data: Bytes) -> Self {
+        Self { id, data, checked_at: 0 }
+    }
 }
 
 /// A membership change to commit.

@@ -15,6 +15,7 @@ mod standing;
 mod start;
 mod transfer;
 mod transfer_rules;
+mod users;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -46,6 +47,7 @@ use log::{AppendAck, LeaderAck};
 use placement::Placement;
 use proposals::reject;
 use transfer_rules::{Backoffs, Reason};
+use users::LeadersUsers;
 
 pub use memory::BudgetUse;
 pub use promoter::Promoter;
@@ -85,6 +87,7 @@ pub struct Replica {
     /// Set while this member leads.
     leases: Option<Box<Leases>>,
     terms: Terms,
+    leaders_users: LeadersUsers,
     wal_writes: PendingWalWrites,
     /// Set with [`Options::log_bytes`].
     backlog: Option<Backlog>,
@@ -149,6 +152,13 @@ impl Replica {
     #[must_use]
     pub fn is_stalled(&self) -> bool {
         self.apply_progress.stalled_ticks() >= u64::from(self.options.change_ticks)
+    }
+
+    /// The same for an election timeout, after which a member without a leader would know that it
+    /// cannot catch up either.
+    #[must_use]
+    pub fn is_stalling(&self) -> bool {
+        self.apply_progress.stalled_ticks() >= u64::from(self.options.election_ticks)
     }
 
     /// Whether something waits for the next [`Event::Applied`]. If not, a report that has only an
@@ -265,7 +275,7 @@ impl Replica {
                 {
                     self.exited_peers.clear();
                 }
-                if self.declines(&message) {
+                if self.declines(&message) || self.intercept_checked(&message, out) {
                     return;
                 }
                 self.record_contact(&message);
@@ -347,6 +357,7 @@ impl Replica {
             MessageType::TimeoutNow if is_current() => self.placement.record_transfer(from, term),
             MessageType::Heartbeat if term >= self.leadership.term => {
                 self.record_heartbeat(from);
+                self.leaders_users.record(message);
                 if leadership::is_marked(message) {
                     self.terms.trust(term);
                 }
@@ -516,8 +527,12 @@ impl Replica {
                 self.record_vote(message.term, self.options.id);
                 out.push(Effect::Send(leadership::mark(message)));
             }
-            _ if matches!(message.msg_type, MessageType::PreVote | MessageType::Heartbeat) => {
+            _ if message.msg_type == MessageType::PreVote => {
                 out.push(Effect::Send(leadership::mark(message)));
+            }
+            _ if message.msg_type == MessageType::Heartbeat => {
+                let log_term = self.users_changed_at().unwrap_or(0);
+                out.push(Effect::Send(leadership::mark(Message { log_term, ..message })));
             }
             _ => out.push(Effect::Send(message)),
         }

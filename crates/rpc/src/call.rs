@@ -48,6 +48,8 @@ pub(crate) struct CallInfo {
     /// Whether a put with `ignore_value` may get a [`mvcc::quota::PinnedValue`].
     pub(crate) allow_pinning: bool,
     pub(crate) measurement: Measurement,
+    /// See [`replica::Proposal::checked_at`].
+    pub(crate) checked_at: u64,
     /// The credentials with which the RPC is made.
     pub(crate) credentials: CredentialsId,
     pub(crate) flow: Flow,
@@ -85,6 +87,7 @@ impl CallInfo {
             is_congested: false,
             allow_pinning: true,
             measurement: Measurement::NotBegun,
+            checked_at: 0,
             credentials,
             flow,
         }

@@ -286,7 +286,7 @@ impl EventLoop {
         if self.reactor.now < self.timer.deadline() {
             return;
         }
-        if !self.reactor.link.state.has_leader() {
+        if !service::access::confirms_rescues(&self.reactor.link.state) {
             self.serve_rescues();
         }
         self.reactor.pending.tick(&self.reactor.link, self.reactor.now, &mut self.reactor.observer);

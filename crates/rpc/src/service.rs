@@ -162,9 +162,7 @@ pub(crate) fn read_ready(
                 _ => handle(reactor, &call, request),
             }
         }
-        ReadOp::WatchRetry(stream, range) => {
-            watch::handle_request(reactor, &call, stream, request(range))
-        }
+        ReadOp::Watch(_) => Ok(Next::CaughtUp),
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn alarm_event(id: u64, action: AlarmAction, (member_id, alarm): (u64
     let request = AlarmRequest { action: action.into(), member_id, alarm }.encode_to_vec();
     let op = Some(OpRef::Alarm(&request));
     let data = InternalRequestRef { id, op, ..Default::default() }.encode_to_vec().into();
-    Event::Propose(vec![Proposal { id, data }])
+    Event::Propose(vec![Proposal::new(id, data)])
 }
 
 impl World {

@@ -239,7 +239,7 @@ impl World {
                 .map_or(0, |received_revision| received_revision + 1),
             prev_kv: watcher.prev_kv,
             progress_notify: true,
-            user: gate.is_some().then(Arc::default),
+            user: gate.is_some().then(auth::Identity::default),
             ..Create::default()
         };
         self.trace.log(self.now, || {

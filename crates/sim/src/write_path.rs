@@ -241,10 +241,10 @@ impl World {
         let write_path = &mut self.nodes[node].write_path;
         write_path.probe_at = self.now + SECOND;
         write_path.in_doubt.on_probe(id);
-        write_path.admission.add_unawaited(Proposal {
+        write_path.admission.add_unawaited(Proposal::new(
             id,
-            data: entry(id, &auth::Identity::default(), OpRef::Alarm(&[])),
-        });
+            entry(id, &auth::Identity::default(), OpRef::Alarm(&[])),
+        ));
         self.flush_writes(node);
     }
 

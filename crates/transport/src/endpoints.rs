@@ -360,10 +360,10 @@ pub(crate) async fn lease_time_to_live_many(
     body: &mut Incoming,
 ) -> HttpResponse {
     match lease_request(shared, method, body).await {
-        Ok(TtlRequests { requests }) if requests.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
+        Ok(TtlRequests { requests, .. }) if requests.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
-        Ok(TtlRequests { requests }) => times_to_live::serve(&shared.owner, requests),
+        Ok(requests) => times_to_live::serve(&shared.owner, requests),
         Err(response) => *response,
     }
 }

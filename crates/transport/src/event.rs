@@ -45,6 +45,12 @@ pub trait Owner: Send + Sync + 'static {
     /// member gets an error.
     fn request(&self, request: Request);
 
+    /// While the owner leads, an index after which no entry of its log changes users or roles. It
+    /// accompanies each response about a lease's TTL.
+    fn users_changed_at(&self) -> Option<u64> {
+        None
+    }
+
     /// Whether the append stream from the member `from` pauses now. This is called between two
     /// messages, after every few hundred kilobytes. A paused stream is not read until
     /// [`Transport::resume_appends`](crate::Transport::resume_appends) or

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use api::etcdserverpb::{LeaseTimeToLiveResponse, ResponseHeader};
 use api::http::PeerEndpoint;
-use api::leasepb::LeaseInternalResponse;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderName, Method, Response};
 use hyper::body::Incoming;
@@ -33,8 +32,7 @@ use crate::url::PeerUrl;
 pub(crate) const BATCH_HEADER: HeaderName = HeaderName::from_static("x-quorate-times-to-live");
 
 /// A record begins with the position of the lease in the request in two bytes, and a length in
-/// four, both big-endian. Then etcd's `LeaseInternalResponse` follows, or nothing if the lease does
-/// not exist.
+/// four, both big-endian. Then a [`Record`] follows.
 const RECORD_HEADER_BYTES: usize = 6;
 /// The largest response about one lease, which may have all its keys.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
@@ -47,6 +45,20 @@ const KEY_LISTS_MAX: usize = 32;
 pub(crate) struct TtlRequests {
     #[prost(message, repeated, tag = "1")]
     pub(crate) requests: Vec<TtlRequest>,
+    /// Whether the records should have [`Record::users_changed_at`]. etcd ignores this field.
+    #[prost(bool, tag = "100")]
+    wants_users: bool,
+}
+
+/// etcd's `LeaseInternalResponse`, with a further field.
+#[derive(prost::Message)]
+struct Record {
+    /// `None` if the lease does not exist.
+    #[prost(message, optional, tag = "1")]
+    lease: Option<LeaseTimeToLiveResponse>,
+    /// See [`Owner::users_changed_at`].
+    #[prost(uint64, optional, tag = "100")]
+    users_changed_at: Option<u64>,
 }
 
 /// etcd's `LeaseTimeToLiveRequest`. Zeros are sent too, so that they replace the values of the
@@ -63,8 +75,8 @@ impl Connections {
     /// Queries the leader at `url` for the TTLs of up to
     /// [`KEEP_ALIVES_PER_REQUEST_MAX`](crate::KEEP_ALIVES_PER_REQUEST_MAX) leases, each with
     /// whether its keys are requested. `on_response` gets the position and the response of each
-    /// lease as that arrives; `None` if the lease does not exist. A lease may have no response in
-    /// the end.
+    /// lease as that arrives, which is `None` if the lease does not exist, and the leader's
+    /// [`Owner::users_changed_at`]. A lease may have no response in the end.
     ///
     /// # Errors
     /// If the member is unreachable, rejects the request as a whole, or has not finished within
@@ -74,7 +86,7 @@ impl Connections {
         url: PeerUrl,
         leases: &[(i64, bool)],
         timeout: Duration,
-        mut on_response: impl FnMut(usize, Option<LeaseTtl>),
+        mut on_response: impl FnMut(usize, Option<LeaseTtl>, Option<u64>),
     ) -> io::Result<LeasesPerRequest> {
         let requests = leases.iter().map(|&(id, keys)| TtlRequest { id, keys }).collect();
         let call = Call {
@@ -82,7 +94,7 @@ impl Connections {
             headers: vec![(BATCH_HEADER, BATCH_HEADER_VALUE)],
             content: Some((
                 "application/protobuf",
-                TtlRequests { requests }.encode_to_vec().into(),
+                TtlRequests { requests, wants_users: true }.encode_to_vec().into(),
             )),
             answer_bytes_max: RESPONSE_BYTES_MAX,
             ..Call::get(url, PeerEndpoint::LeaseTimeToLive.path(), timeout)
@@ -99,12 +111,13 @@ impl Connections {
             let position = leases.len().saturating_sub(1);
             let lease = match single_response.status {
                 200 => {
-                    Some(read_lease(single_response.body, leases.get(position).map(|(id, _)| *id))?)
+                    let lease = Record::decode(single_response.body)?.lease;
+                    Some(read_lease(lease, leases.get(position).map(|(id, _)| *id))?)
                 }
                 404 => None,
                 status => return Err(io::Error::other(format!("status {status}"))),
             };
-            on_response(position, lease);
+            on_response(position, lease, None);
             Ok(LeasesPerRequest::One)
         })
         .await
@@ -112,8 +125,10 @@ impl Connections {
 }
 
 /// Reads etcd's response to a query.
-fn read_lease(body: Bytes, requested_id: Option<i64>) -> io::Result<LeaseTtl> {
-    let lease = LeaseInternalResponse::decode(body)?.lease_time_to_live_response;
+fn read_lease(
+    lease: Option<LeaseTimeToLiveResponse>,
+    requested_id: Option<i64>,
+) -> io::Result<LeaseTtl> {
     let Some(LeaseTimeToLiveResponse { ttl, granted_ttl, keys, .. }) =
         lease.filter(|lease| requested_id == Some(lease.id))
     else {
@@ -126,7 +141,7 @@ fn read_lease(body: Bytes, requested_id: Option<i64>) -> io::Result<LeaseTtl> {
 async fn read_records(
     mut body: Incoming,
     leases: &[(i64, bool)],
-    mut on_response: impl FnMut(usize, Option<LeaseTtl>),
+    mut on_response: impl FnMut(usize, Option<LeaseTtl>, Option<u64>),
 ) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     let mut is_pending = vec![true; leases.len()];
@@ -143,10 +158,11 @@ async fn read_records(
             }
             is_pending[position] = false;
             buffer.advance(RECORD_HEADER_BYTES);
-            let record = buffer.split_to(length).freeze();
+            let Record { lease, users_changed_at } =
+                Record::decode(buffer.split_to(length).freeze())?;
             let requested_id = leases.get(position).map(|(id, _)| *id);
-            let lease = if length > 0 { Some(read_lease(record, requested_id)?) } else { None };
-            on_response(position, lease);
+            let lease = if lease.is_some() { Some(read_lease(lease, requested_id)?) } else { None };
+            on_response(position, lease, users_changed_at);
         }
     }
     Ok(())
@@ -159,6 +175,7 @@ struct Responder {
     key_list_permits: Semaphore,
     /// Whether more lists of keys are requested than may be read at once.
     is_oversubscribed: bool,
+    wants_users: bool,
 }
 
 impl Responder {
@@ -180,11 +197,13 @@ impl Responder {
         if reads_keys {
             lease = self.query_owner(id, true).await?;
         }
-        let encoded = lease.map(|lease| time_to_live_response(id, lease)).unwrap_or_default();
+        let users_changed_at = self.owner.users_changed_at().filter(|_| self.wants_users);
+        let lease = lease.map(|lease| lease_message(id, lease));
+        let encoded = Record { lease, users_changed_at }.encode_to_vec();
         let mut record = BytesMut::with_capacity(RECORD_HEADER_BYTES + encoded.len());
         record.put_u16(position);
         record.put_u32(encoded.len().try_into().ok()?);
-        record.put(encoded);
+        record.put_slice(&encoded);
         self.records.send(Ok(record.freeze())).await.ok()
     }
 
@@ -202,7 +221,8 @@ impl Responder {
 }
 
 /// Queries the owner about the leases, and returns the response, whose records follow.
-pub(crate) fn serve(owner: &Arc<dyn Owner>, ttl_requests: Vec<TtlRequest>) -> HttpResponse {
+pub(crate) fn serve(owner: &Arc<dyn Owner>, body: TtlRequests) -> HttpResponse {
+    let TtlRequests { requests: ttl_requests, wants_users } = body;
     let (records, body) = mpsc::channel(KEY_LISTS_MAX);
     let responder = Arc::new(Responder {
         owner: Arc::clone(owner),
@@ -210,6 +230,7 @@ pub(crate) fn serve(owner: &Arc<dyn Owner>, ttl_requests: Vec<TtlRequest>) -> Ht
         key_list_permits: Semaphore::new(KEY_LISTS_MAX),
         is_oversubscribed: ttl_requests.iter().filter(|request| request.keys).count()
             > KEY_LISTS_MAX,
+        wants_users,
     });
     for (request, position) in ttl_requests.into_iter().zip(0..=u16::MAX) {
         tokio::spawn(Arc::clone(&responder).respond(position, request));
@@ -221,14 +242,15 @@ pub(crate) fn serve(owner: &Arc<dyn Owner>, ttl_requests: Vec<TtlRequest>) -> Ht
 
 /// etcd's response about the TTL of a lease that exists.
 pub(crate) fn time_to_live_response(id: i64, lease: LeaseTtl) -> Bytes {
-    let response = LeaseInternalResponse {
-        lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
-            header: Some(ResponseHeader::default()),
-            id,
-            ttl: lease.ttl,
-            granted_ttl: lease.granted_ttl,
-            keys: lease.keys.into_iter().map(Into::into).collect(),
-        }),
-    };
-    response.encode_to_vec().into()
+    Record { lease: Some(lease_message(id, lease)), users_changed_at: None }.encode_to_vec().into()
+}
+
+fn lease_message(id: i64, lease: LeaseTtl) -> LeaseTimeToLiveResponse {
+    LeaseTimeToLiveResponse {
+        header: Some(ResponseHeader::default()),
+        id,
+        ttl: lease.ttl,
+        granted_ttl: lease.granted_ttl,
+        keys: lease.keys.into_iter().map(Into::into).collect(),
+    }
 }

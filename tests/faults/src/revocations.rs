@@ -112,15 +112,12 @@ impl Revocations {
             let address = Address { login: None, ..cluster.address(member) };
             let mut channel = Channel::connect_to(&address).await?;
             channel.authenticate(&name, PASSWORD).await?;
-            // A new password ends tokens, but not the watchers that exist.
-            if loss != Loss::NewPassword {
-                let mut watcher = SecretWatcher::open(&channel, &name).await?;
-                watcher.read(1, Instant::now() + TIMEOUT).await;
-                if watcher.revisions.is_empty() {
-                    return Err(format!("{name} cannot watch at m{member}"));
-                }
-                watchers.push(watcher);
+            let mut watcher = SecretWatcher::open(&channel, &name).await?;
+            watcher.read(1, Instant::now() + TIMEOUT).await;
+            if watcher.revisions.is_empty() {
+                return Err(format!("{name} cannot watch at m{member}"));
             }
+            watchers.push(watcher);
             channels.push(channel);
         }
         let user = Arc::new(User { name, loss, lease, channels });

@@ -138,11 +138,16 @@ impl Hub {
         (keys.collect(), next_position)
     }
 
-    /// Handles a command. A stream begins with its first [`Command::Create`]; other commands for an
-    /// unknown stream are ignored.
+    /// Handles a command. A stream begins with its first [`Command::Create`] or [`Command::Deny`];
+    /// other commands for an unknown stream are ignored.
     pub fn command(&mut self, command: Command, out: &mut Vec<Response>) {
         match command {
             Command::Create(create) => self.create(create, out),
+            Command::Deny { stream, error } => {
+                let stream = self.find_or_add_stream(stream);
+                let rejection = Kind::Refused(WatchRejection::Denied(error));
+                self.respond(stream, NO_WATCHER, self.reader.current_revision(), rejection, out);
+            }
             Command::Cancel { stream, watch_id } => self.cancel(stream, watch_id, out),
             Command::Progress { stream } => self.request_progress(stream, out),
             Command::Close { stream } => self.close(stream),

@@ -1,11 +1,12 @@
 //! Cancels a watcher at the first event that its user may not read. A permission that is revoked
-//! and granted again between two events therefore ends no watcher.
+//! and granted again between two events therefore ends no watcher. One that was created with a
+//! token may read nothing more once its user is deleted or has a new password.
 //!
 //! DIFF(etcd): etcd checks the permission only when a watcher is created.
 
 use std::sync::Arc;
 
-use auth::Access;
+use auth::{Access, Identity};
 
 use super::group::Keys;
 use super::interval::End;
@@ -30,10 +31,6 @@ impl Hub {
             return;
         }
         for (_, watcher) in &mut self.watchers {
-            // A new user of the same name does not inherit the watcher.
-            if watcher.user.as_ref().is_some_and(|user| users.was_deleted_since(&earlier, user)) {
-                watcher.user = Some(Arc::default());
-            }
             watcher.check_permission(users);
         }
     }
@@ -48,7 +45,7 @@ impl Hub {
         events: Arc<Vec<Event>>,
         out: &mut Vec<Response>,
     ) -> bool {
-        let user = self.watchers[key].user.as_deref().unwrap_or_default();
+        let user = self.watchers[key].user.as_ref().map_or("", |user| &user.name);
         let checks = self.users.checks(user, self.users.revision());
         let denial = |event: &Event| {
             let error = checks.keys(Access::Read, event.key(), &[]).err()?;
@@ -70,14 +67,17 @@ impl Hub {
 impl Watcher {
     /// Records whether the user lacks the permission for some of the watched keys.
     pub(super) fn check_permission(&mut self, users: &auth::Reader) {
-        let Some(user) = &self.user else { return };
+        let Some(user) = &mut self.user else { return };
+        if users.is_revoked(user) {
+            *user = Identity::default();
+        }
         let (first, range_end): (&[u8], &[u8]) = match &self.keys {
             Keys::Single(key) => (key, b""),
             Keys::Range(first, End::Unbounded) => (first, b"\0"),
             Keys::Range(first, End::Before(end)) => (first, end),
         };
-        // The age of the user's token does not matter: a watch outlives its token.
-        let checks = users.checks(user, users.revision());
+        // A watcher outlives the expiry of its token, and changes of other users and of roles.
+        let checks = users.checks(&user.name, users.revision());
         self.is_restricted = checks.keys(Access::Read, first, range_end).is_err();
     }
 }

@@ -1,7 +1,5 @@
 //! The state of one watcher.
 
-use std::sync::Arc;
-
 use super::group::Keys;
 use crate::EventKind;
 
@@ -18,7 +16,7 @@ pub(super) struct Watcher {
     /// The ID that the client knows, unique on the stream.
     pub(super) watch_id: i64,
     pub(super) keys: Keys,
-    pub(super) user: Option<Arc<str>>,
+    pub(super) user: Option<auth::Identity>,
     /// Whether the user may not read all of `keys`, so that each event must be checked.
     pub(super) is_restricted: bool,
     pub(super) start_revision: i64,

@@ -118,8 +118,9 @@ fn prefix_watch(stream: u64, prefix: &str) -> Create {
     Create { stream, key, range_end: format!("{prefix}~").into(), ..Create::default() }
 }
 
+/// A watcher of a client whose certificate names `user`.
 fn user_watch(stream: u64, user: &str) -> Create {
-    Create { user: Some(user.into()), ..prefix_watch(stream, "a") }
+    Create { user: Some(auth::Identity::new(user, 0)), ..prefix_watch(stream, "a") }
 }
 
 fn revisions(response: &Response) -> Vec<i64> {
@@ -351,18 +352,49 @@ fn a_watcher_from_before_authentication_needs_a_user() {
 }
 
 #[test]
-fn a_new_user_does_not_inherit_the_watchers_of_its_name() {
-    let mut fixture = Fixture::with_users();
-    fixture.watch(user_watch(1, "ann"));
-    let name = pb::AuthUserDeleteRequest { name: "ann".into() }.encode_to_vec();
-    fixture.change_users(OpRef::AuthUserDelete(&name));
-    fixture.change_users(OpRef::AuthRoleDelete(&name));
-    fixture.add_user("ann");
-    fixture.update_hub_users();
-    fixture.watch(user_watch(2, "ann"));
-    fixture.put("a", &[1]);
-    let responses = fixture.read_all();
-    assert_eq!([1, 2].map(|stream| revisions_of(&responses, stream)), [vec![], vec![2]]);
+fn a_new_password_or_a_new_user_of_the_name_ends_the_watchers_of_earlier_tokens() {
+    let name = pb::AuthUserDeleteRequest { name: "cat".into() }.encode_to_vec();
+    let add = |fixture: &mut Fixture| {
+        let hashed_password = "b25l".into();
+        let user =
+            pb::AuthUserAddRequest { name: "cat".into(), hashed_password, ..Default::default() };
+        fixture.change_users(OpRef::AuthUserAdd(&user.encode_to_vec()));
+        let grant = pb::AuthUserGrantRoleRequest { user: "cat".into(), role: "ann".into() };
+        fixture.change_users(OpRef::AuthUserGrantRole(&grant.encode_to_vec()));
+    };
+    let password = pb::AuthUserChangePasswordRequest {
+        name: "cat".into(),
+        hashed_password: "dHdv".into(),
+        ..Default::default()
+    };
+    for is_replaced in [false, true] {
+        let mut fixture = Fixture::with_users();
+        add(&mut fixture);
+        fixture.update_hub_users();
+        let token_watch = |fixture: &Fixture, stream, user| Create {
+            user: Some(auth::Identity::new(user, fixture.users.reader().revision())),
+            ..prefix_watch(stream, "a")
+        };
+        let [early, late] = [1, 2].map(|stream| token_watch(&fixture, stream, "cat"));
+        fixture.watch(early);
+        fixture.watch(token_watch(&fixture, 3, "bob"));
+        fixture.watch(user_watch(4, "cat"));
+        if is_replaced {
+            fixture.change_users(OpRef::AuthUserDelete(&name));
+            add(&mut fixture);
+        } else {
+            fixture.change_users(OpRef::AuthUserChangePassword(&password.encode_to_vec()));
+        }
+        // The RPC layer can be ahead of the hub, or behind it.
+        fixture.watch(token_watch(&fixture, 5, "cat"));
+        fixture.update_hub_users();
+        fixture.watch(late);
+        fixture.put("a", &[1]);
+        let responses = fixture.read_all();
+        let streams = [1, 2, 3, 4, 5];
+        assert_eq!(streams.map(|stream| revisions_of(&responses, stream).len()), [0, 0, 1, 1, 1]);
+        assert!(is_denied(&responses, 1) && is_denied(&responses, 2));
+    }
 }
 
 #[test]

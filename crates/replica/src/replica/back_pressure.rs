@@ -52,9 +52,8 @@ impl Replica {
                 // A proposal that does not fit is dropped, as Raft drops one. Its client's request
                 // times out.
                 let pending = entries.drain(..).filter(|entry| backlog.try_defer(entry.data.len()));
-                self.pending_proposals.extend(
-                    pending.map(|entry| Proposal { id: FORWARDED_PROPOSAL_ID, data: entry.data }),
-                );
+                self.pending_proposals
+                    .extend(pending.map(|entry| Proposal::new(FORWARDED_PROPOSAL_ID, entry.data)));
                 false
             }
             MessageType::Vote => {

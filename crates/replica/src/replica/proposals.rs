@@ -190,16 +190,17 @@ impl Replica {
         }
         // An event since the last flush may have changed the term, so only Raft knows its leader.
         let status = self.node.basic_status();
-        match status.soft_state.lead {
-            raft::NONE => return,
-            leader if leader != status.id => {
-                self.forward(count, leader, status.hard_state.term, out)
-            }
-            _ => {
-                let entries = self.pending_proposals.range(..count).map(entry_of).collect();
-                if self.node.propose_entries(entries).is_err() {
-                    return;
-                }
+        if status.soft_state.lead == raft::NONE {
+            return;
+        }
+        let has_checked = self.pending_proposals.range(..count).any(|it| it.checked_at != 0);
+        let count = if has_checked { self.reject_outdated(count, out) } else { count };
+        if status.soft_state.lead != status.id {
+            self.forward(count, status.soft_state.lead, status.hard_state.term, out);
+        } else if count > 0 {
+            let entries = self.pending_proposals.range(..count).map(entry_of).collect();
+            if self.node.propose_entries(entries).is_err() {
+                return;
             }
         }
         match &mut self.backlog {
@@ -214,6 +215,27 @@ impl Replica {
         }
     }
 
+    /// Rejects those of the oldest `count` proposals that [may not be
+    /// proposed](Self::may_propose). Returns how many are left.
+    #[cold]
+    fn reject_outdated(&mut self, count: usize, out: &mut Vec<Effect>) -> usize {
+        let oldest: Vec<_> = self.pending_proposals.drain(..count).collect();
+        let mut outdated = Vec::new();
+        for proposal in oldest.into_iter().rev() {
+            if self.may_propose(&proposal) {
+                self.pending_proposals.push_front(proposal);
+                continue;
+            }
+            outdated.push(proposal.id);
+            if let Some(backlog) = &mut self.backlog {
+                backlog.release(proposal.data.len());
+            }
+        }
+        let remaining = count - outdated.len();
+        reject(outdated, api::Error::AuthOldRevision, out);
+        remaining
+    }
+
     /// Sends the oldest waiting proposals to the leader of `term`. Those whose loss can be detected
     /// count only in that term.
     // DIFF(etcd): in etcd, proposals are valid in any term, so a write that is lost with its leader
@@ -221,22 +243,34 @@ impl Replica {
     fn forward(&mut self, count: usize, leader: u64, term: u64, out: &mut Vec<Effect>) {
         let mut tracked = Vec::with_capacity(count);
         let mut untracked = Vec::new();
+        let mut checked = Vec::new();
+        let mut checked_at = u64::MAX;
         for proposal in self.pending_proposals.range(..count) {
             let is_tracked = self.forwarded.add(proposal.id, &proposal.data, term);
-            if is_tracked { &mut tracked } else { &mut untracked }.push(entry_of(proposal));
+            if proposal.checked_at != 0 {
+                checked_at = checked_at.min(proposal.checked_at);
+                checked.push(entry_of(proposal));
+            } else {
+                if is_tracked { &mut tracked } else { &mut untracked }.push(entry_of(proposal));
+            }
         }
-        for (term, entries) in [(term, tracked), (0, untracked)] {
+        let mut send = |term, commit, entries: Vec<Entry>| {
             if !entries.is_empty() {
                 out.push(Effect::Send(Message {
                     msg_type: MessageType::Prop,
                     from: self.options.id,
                     to: leader,
                     term,
+                    commit,
                     entries,
                     ..Message::default()
                 }));
             }
-        }
+        };
+        // A grant comes first, since a put of the same batch may use its lease.
+        send(term, checked_at, checked);
+        send(term, 0, tracked);
+        send(0, 0, untracked);
     }
 
     /// Tracks this member's own uncommitted proposals if it has just ceased to lead, before its

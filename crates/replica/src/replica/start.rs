@@ -13,6 +13,7 @@ use super::leadership::Leadership;
 use super::log::{AppendAck, LeaderAck};
 use super::placement::Placement;
 use super::transfer_rules::Backoffs;
+use super::users::LeadersUsers;
 use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
@@ -209,6 +210,7 @@ impl Replica {
             forwarded: Forwarded::new(options.change_ticks),
             leases: None,
             terms: Terms::default(),
+            leaders_users: LeadersUsers::default(),
             wal_writes: PendingWalWrites::default(),
             backlog,
             held_appends: HeldAppends::default(),

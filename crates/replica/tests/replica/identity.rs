@@ -87,7 +87,7 @@ impl Local {
             sent: Vec::new(),
             witness: None,
         };
-        local.handle(Event::Propose(vec![Proposal { id: 1, data: "publication".into() }]));
+        local.handle(Event::Propose(vec![Proposal::new(1, "publication".into())]));
         local
     }
 

@@ -16,6 +16,7 @@ mod stalls;
 mod standing;
 mod successors;
 mod ticks;
+mod users;
 
 use std::time::Duration;
 
@@ -338,7 +339,7 @@ fn stall(stored_by: &[u64], ticks: u32, stores: bool) -> Vec<(MessageType, u64)>
         run(&mut replica, stored(id, 2));
     }
     let data = Bytes::from_static(b"a");
-    let mut writing = step(&mut replica, Event::Propose(vec![Proposal { id: 1, data }]));
+    let mut writing = step(&mut replica, Event::Propose(vec![Proposal::new(1, data)]));
     for id in stored_by {
         writing.extend(step(&mut replica, stored(*id, 3)));
     }
@@ -607,7 +608,7 @@ fn a_leader_holds_proposals_in_order_while_its_database_is_behind() {
     let mut effects = Vec::new();
     for number in 1..=20 {
         let event = if number % 2 == 0 {
-            Event::Propose(vec![Proposal { id: number.into(), data: data(number) }])
+            Event::Propose(vec![Proposal::new(number.into(), data(number))])
         } else {
             let entries = vec![Entry { data: data(number), ..Entry::default() }];
             Event::Peer(Message { entries, ..from(2, MessageType::Prop, 0) })
@@ -646,7 +647,7 @@ fn a_leader_holds_proposals_while_its_apply_is_overloaded_but_not_while_that_has
             settle(replica, effects);
         }
     };
-    let propose = || Event::Propose(vec![Proposal { id: 1, data: "x".into() }]);
+    let propose = || Event::Propose(vec![Proposal::new(1, "x".into())]);
     let applied = |index| Event::Applied { index, conf_changes: Vec::new(), snapshot: None };
     commit(&mut replica, 2);
     run(&mut replica, vec![applied(2), propose()]);

@@ -76,9 +76,11 @@ impl Member {
             "propose" => Event::Propose(
                 arguments
                     .iter()
-                    .map(|text| Proposal {
-                        id: text.bytes().map(u64::from).sum(),
-                        data: Bytes::copy_from_slice(text.as_bytes()),
+                    .map(|text| {
+                        Proposal::new(
+                            text.bytes().map(u64::from).sum(),
+                            Bytes::copy_from_slice(text.as_bytes()),
+                        )
                     })
                     .collect(),
             ),

@@ -128,6 +128,14 @@ impl Users {
         self.reader.epoch()
     }
 
+    /// An applied index at which this reactor's users, roles and tokens were current; `None` if
+    /// they have changed during this iteration. Apply publishes them before the index.
+    pub(crate) fn current_at(&self) -> Option<u64> {
+        let applied = self.state.applied.load(Ordering::Acquire);
+        let is_current = self.state.auth_version.load(Ordering::Acquire) == self.auth_version;
+        (is_current && applied > 0).then_some(applied)
+    }
+
     /// Whether a call may be subject to authentication, on this member or on one that is ahead.
     #[inline]
     pub(crate) fn may_apply_to(&self, id: CredentialsId) -> bool {
@@ -138,11 +146,6 @@ impl Users {
     fn has_token(&self, id: CredentialsId) -> bool {
         let is_token = |entry: &Entry| !matches!(*entry.credentials, Credentials::CommonName(_));
         id != CredentialsId::NONE && self.entries.get(id.index as usize).is_some_and(is_token)
-    }
-
-    /// Whether the client itself presents a token in this call, as opposed to an internal step.
-    pub(crate) fn presents_token(&self, id: CredentialsId) -> bool {
-        self.credentials(id).is_some_and(|it| matches!(*it, Credentials::Token(_)))
     }
 
     /// Whether a call's token may come from a login that this member has not applied yet.
@@ -272,12 +275,13 @@ impl Users {
         })
     }
 
-    /// The name of the user to whom a new watcher belongs; empty if there is none. A certificate
-    /// names its user also while authentication is off.
-    pub(crate) fn watcher_name(&mut self, id: CredentialsId) -> Arc<str> {
-        let is_certificate = id != CredentialsId::NONE && !self.has_token(id);
-        let user = if is_certificate { self.resolve(id) } else { self.identify(id) };
-        user.map(|user| Arc::clone(&user.name)).unwrap_or_default()
+    /// The user to whom a new watcher belongs. A certificate names its user also while
+    /// authentication is off, and does not depend on the user's password.
+    pub(crate) fn watcher(&mut self, id: CredentialsId) -> Identity {
+        if id == CredentialsId::NONE || self.has_token(id) {
+            return self.identify(id).cloned().unwrap_or_default();
+        }
+        self.resolve(id).map(|user| Identity::new(Arc::clone(&user.name), 0)).unwrap_or_default()
     }
 
     /// The user to name in the log entry of a proposal.

@@ -133,8 +133,13 @@ pub enum LeaderAnswer {
     Renewed(Option<i64>),
     /// The lease was not renewed, because the leader has newer users and roles.
     OutdatedUsers,
-    /// The lease's TTL; `None` if the lease does not exist.
-    LeaseTtl(Option<apply::LeaseTtl>),
+    /// The response about a lease's TTL.
+    LeaseTtl {
+        /// `None` if the lease does not exist.
+        lease: Option<apply::LeaseTtl>,
+        /// The leader's [`replica::Replica::users_changed_at`]. etcd does not tell it.
+        users_changed_at: Option<u64>,
+    },
     /// The leases of a [`replica::LeaseRequest::Sort`], the next to expire first.
     Leases(Vec<i64>),
     /// The members after the promotion.

@@ -64,6 +64,9 @@ pub struct State {
     is_superseded: AtomicBool,
     is_outvoted: AtomicBool,
     is_stalled: AtomicBool,
+    is_stalling: AtomicBool,
+    /// 0 unless this member leads.
+    users_changed_at: AtomicU64,
     withholds_data: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
     /// Notified when a call ends with "database space exceeded".
@@ -124,6 +127,8 @@ impl State {
             is_superseded: AtomicBool::new(false),
             is_outvoted: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
+            is_stalling: AtomicBool::new(false),
+            users_changed_at: AtomicU64::new(0),
             withholds_data: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
             no_space_notify: Arc::default(),
@@ -216,6 +221,32 @@ impl State {
     #[doc(hidden)]
     pub fn set_stalled(&self, is_stalled: bool) {
         self.is_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    /// See [`replica::Replica::is_stalling`].
+    pub(crate) fn is_stalling(&self) -> bool {
+        self.is_stalling.load(Ordering::Relaxed)
+    }
+
+    /// Publishes [`replica::Replica::is_stalling`]. Only the server calls this.
+    #[doc(hidden)]
+    pub fn set_stalling(&self, is_stalling: bool) {
+        self.is_stalling.store(is_stalling, Ordering::Relaxed);
+    }
+
+    /// See [`replica::Replica::users_changed_at`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn users_changed_at(&self) -> Option<u64> {
+        Some(self.users_changed_at.load(Ordering::Acquire)).filter(|index| *index != 0)
+    }
+
+    /// Publishes [`State::users_changed_at`], before the entries up to it are sent or stored. Only
+    /// the server calls this.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_users_changed_at(&self, index: Option<u64>) {
+        self.users_changed_at.store(index.unwrap_or(0), Ordering::Release);
     }
 
     /// The current gate, which decides which RPCs are served.

@@ -142,6 +142,13 @@ pub(crate) trait CallOwner {
                 self.continue_keep_alives(id, Some((position, result)), reactor);
             }
             Ok(Next::Resumed) => self.continue_keep_alives(id, None, reactor),
+            Ok(Next::CaughtUp) => {
+                let CallState::Stream(CallStream::Watch(watch)) = state else { return };
+                match watch.on_caught_up(reactor, info) {
+                    Ok(()) => self.allow_requests(id, reactor),
+                    Err(status) => self.finish(id, status, reactor),
+                }
+            }
             Ok(Next::Stream(stream)) => {
                 *state = CallState::Stream(stream);
                 self.send_stream(id, reactor);

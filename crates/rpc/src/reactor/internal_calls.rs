@@ -399,7 +399,9 @@ impl CallOwner for InternalCalls {
     fn allow_requests(&mut self, key: CallKey, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
         let has_capacity = match &call.state {
-            CallState::Stream(CallStream::Watch(_)) => reactor.pending.watches.has_capacity(),
+            CallState::Stream(CallStream::Watch(watch)) => {
+                !watch.is_backlogged() && reactor.pending.watches.has_capacity()
+            }
             CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => {
                 !keep_alive.is_backlogged()
             }

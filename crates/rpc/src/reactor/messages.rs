@@ -175,6 +175,10 @@ impl EventLoop {
         let error = self.reactor.observer.log_overload(error, cause);
         for id in ids {
             match self.reactor.pending.proposals.take(*id) {
+                Some(proposal) if error == Error::AuthOldRevision => {
+                    self.reactor.link.metrics.server_proposals_pending.dec();
+                    self.retry(proposal, service::outcome::check_again);
+                }
                 Some(proposal) => self.reject(proposal, error),
                 None => self.reactor.observer.on_late_result(*id, Err(error), None),
             }
@@ -244,7 +248,7 @@ impl EventLoop {
         self.reactor.pending.reads.recycle(batch);
     }
 
-    /// Serves the calls that need their read index only while the member has a leader.
+    /// Serves the calls that need their read index only while the member can catch up.
     #[cold]
     pub(super) fn serve_rescues(&mut self) {
         for (read, request) in self.reactor.pending.reads.take_rescues() {
@@ -304,8 +308,8 @@ impl EventLoop {
             (Ok(LeaderAnswer::Renewed(_) | LeaderAnswer::OutdatedUsers), None) => {
                 unreachable!("a renewal has a position")
             }
-            (Ok(LeaderAnswer::LeaseTtl(lease)), _) => {
-                service::lease::on_time_to_live(reactor, &call, id, lease)
+            (Ok(LeaderAnswer::LeaseTtl { lease, users_changed_at }), _) => {
+                service::lease::on_time_to_live(reactor, &call, id, lease, users_changed_at)
             }
             (Ok(LeaderAnswer::Leases(ids)), _) => service::lease::on_sorted(reactor, ids),
             (Ok(LeaderAnswer::Members(members)), _) => {

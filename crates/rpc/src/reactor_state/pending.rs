@@ -130,6 +130,7 @@ impl Pending {
         self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);
         self.quota_queue.expire(link, now, observer, &mut self.failures);
         self.reads.expire(now, observer, &mut self.failures);
+        self.reads.retry_watches(|stream| self.watches.call_of(stream).is_some());
         self.no_space.release(&link.state, now, &mut self.failures);
         self.watches.tick();
         self.leader.expire_transfers(now, &mut self.failures);

@@ -98,6 +98,9 @@ enum CatchUp {
     /// Only while it [can expect to succeed](confirms_rescues). Operators need the method without a
     /// quorum, and it changes no replicated state.
     IfPossible,
+    /// Only if the caller is denied, or the leader does not confirm that the member's users and
+    /// roles are current. The handler must do nothing but propose the request.
+    IfOutdated,
     /// Yes. The method needs a quorum in any case.
     Always,
 }
@@ -108,7 +111,8 @@ const fn catch_up(rpc: Rpc) -> CatchUp {
         // Apply rejects an entry whose user was identified at an old auth revision. For other
         // entries it ignores that revision, or checks nothing at all.
         Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn => CatchUp::Never,
-        // These are checked when the data is read, by users and roles that are at least as new.
+        // These are checked when the data is read, by users and roles that are at least as new. A
+        // watcher is checked at each event.
         Rpc::KvRange
         | Rpc::KvRangeStream
         | Rpc::Watch
@@ -124,18 +128,35 @@ const fn catch_up(rpc: Rpc) -> CatchUp {
         | Rpc::MaintenanceHashKv
         | Rpc::MaintenanceSnapshot
         | Rpc::MaintenanceMoveLeader => CatchUp::IfPossible,
+        Rpc::LeaseGrant
+        | Rpc::LeaseRevoke
+        | Rpc::KvCompact
+        | Rpc::MaintenanceAlarm
+        | Rpc::AuthEnable
+        | Rpc::AuthDisable
+        | Rpc::AuthUserGet
+        | Rpc::AuthUserList
+        | Rpc::AuthUserDelete
+        | Rpc::AuthUserGrantRole
+        | Rpc::AuthUserRevokeRole
+        | Rpc::AuthRoleAdd
+        | Rpc::AuthRoleGet
+        | Rpc::AuthRoleList
+        | Rpc::AuthRoleDelete
+        | Rpc::AuthRoleRevokePermission => CatchUp::IfOutdated,
         _ => CatchUp::Always,
     }
 }
 
 /// Whether a member catches up before it permits an operation that must also work without a quorum.
-/// A learner does not, because no election tells it that its leader is gone.
+/// A learner does not, because no election tells it that its leader is gone. Nor does a member
+/// that cannot store or apply, whose operator needs these methods most.
 pub(crate) fn confirms_rescues(state: &State) -> bool {
-    state.has_leader() && !state.is_learner.load(Ordering::Relaxed)
+    state.has_leader() && !state.is_learner.load(Ordering::Relaxed) && !state.is_stalling()
 }
 
 /// Rejects an RPC that the user may not make. Returns `Some` if the RPC must wait until this member
-/// has caught up; it is then [checked](check) and handled.
+/// has caught up, after which it is [checked](check) and handled, or if it has been proposed.
 ///
 /// It waits if [`catch_up`] says so, or if another member may have issued the token a moment ago.
 /// This happens only once, so that no client can make it wait for an entry that does not come.
@@ -147,9 +168,13 @@ pub(super) fn authorize(
     if required_access(call.rpc) == RequiredAccess::Nothing {
         return Ok(None);
     }
-    // The call to which a step belongs has caught up, or makes a write that apply checks.
-    let is_exempt = !reactor.users.may_be_enabled() || is_step(call.key);
-    let rule = if is_exempt { CatchUp::Never } else { catch_up(call.rpc) };
+    let rule = match catch_up(call.rpc) {
+        _ if !reactor.users.may_be_enabled() => CatchUp::Never,
+        // The call to which a step belongs has caught up, except for a lock that needs a lease.
+        _ if is_step(call.key) && call.rpc != Rpc::LeaseGrant => CatchUp::Never,
+        rule => rule,
+    };
+    let needs_quorum = matches!(rule, CatchUp::IfOutdated | CatchUp::Always);
     let is_served_by_learner = matches!(
         call.rpc,
         Rpc::KvRange
@@ -157,16 +182,31 @@ pub(super) fn authorize(
             | Rpc::MaintenanceSnapshot
             | Rpc::MaintenanceDefragment
     );
-    if !is_served_by_learner && (reactor.users.is_enabled() || rule == CatchUp::Always) {
+    if !is_served_by_learner && (reactor.users.is_enabled() || needs_quorum) {
         reject_learner(reactor)?;
     }
     if rule == CatchUp::IfPossible && confirms_rescues(&reactor.link.state) {
         return submit::read_request(reactor, call, request, ReadOp::Rescue).map(Some);
     }
-    if rule == CatchUp::Always || reactor.users.is_behind_token(call.credentials) {
+    if rule == CatchUp::IfOutdated
+        && let Some(next) = propose_checked(reactor, call, request)
+    {
+        return Ok(Some(next));
+    }
+    if needs_quorum || reactor.users.is_behind_token(call.credentials) {
         return submit::read_request(reactor, call, request, ReadOp::Retry).map(Some);
     }
     check(reactor, call).map(|()| None)
+}
+
+/// Proposes a request on the condition that the users and roles which permit it are current.
+/// Returns `None` if it is not proposed, which may be because they are not.
+fn propose_checked(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Option<Next> {
+    let call = CallInfo { checked_at: reactor.users.current_at()?, ..*call };
+    if reactor.users.is_behind_token(call.credentials) {
+        return None;
+    }
+    check(reactor, &call).and_then(|()| super::handle(reactor, &call, request)).ok()
 }
 
 /// Checks [`required_access`] by the users and roles that this member has now.

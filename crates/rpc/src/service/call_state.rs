@@ -24,6 +24,8 @@ pub(crate) enum Next {
     KeepAliveDone(u64, KeepAliveResult),
     /// A LeaseKeepAlive stream that has paused may start further keep-alives.
     Resumed,
+    /// The member has caught up for the requests that a watch stream holds.
+    CaughtUp,
     /// The RPC goes on as a stream of responses.
     Stream(CallStream),
     /// A task computes the response.
@@ -101,9 +103,7 @@ impl CallStream {
         request: &[u8],
     ) -> Option<Result<Next, Status>> {
         match self {
-            Self::Watch(watch) => {
-                Some(watch::request(reactor, call, watch.outbox.stream(), request))
-            }
+            Self::Watch(watch) => Some(watch.request(reactor, call, request)),
             Self::LeaseKeepAlive(keep_alive) => Some(keep_alive.request(reactor, call, request)),
             Self::Reflection(reflection) => Some(reflection.request(reactor, request)),
             #[cfg(feature = "interop")]

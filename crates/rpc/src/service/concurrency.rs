@@ -124,6 +124,7 @@ impl Client {
     ///
     /// The key is read first, and the deletion compares what was read while the client still
     /// waited. So a call that is delayed cannot release what its client has won since giving up.
+    /// The first read is serializable, since the deletion fails if it was stale.
     // DIFF(etcd): etcd's deletion takes effect however late it comes.
     pub(super) async fn release(
         &self,
@@ -132,6 +133,16 @@ impl Client {
         mut create_revision: Option<i64>,
     ) -> Result<pb::ResponseHeader> {
         let request = get(key);
+        let local = serializable(&request);
+        if let Ok(FirstKeyValue { kv: Some(kv), .. }) =
+            until_cancelled(&mut cancelled, self.range(&local)).await
+            && create_revision.is_none_or(|revision| revision == kv.create_revision)
+        {
+            let response = self.delete_unchanged(key, kv.mod_revision).await?;
+            if response.succeeded {
+                return Ok(response.header.unwrap_or_default());
+            }
+        }
         loop {
             let FirstKeyValue { header, kv } =
                 until_cancelled(&mut cancelled, self.range(&request)).await?;
@@ -163,12 +174,17 @@ impl Client {
 
     /// The newest contender with this prefix that was created before this revision.
     pub(super) async fn predecessor(&self, prefix: &Bytes, revision: i64) -> Result<FirstKeyValue> {
-        self.find_contender(pb::RangeRequest {
-            sort_order: SortOrder::Descend.into(),
-            max_create_revision: revision.saturating_sub(1),
-            ..first_created(prefix)
-        })
-        .await
+        self.find_contender(created_before(prefix, revision)).await
+    }
+
+    /// Whether a contender with this prefix was created before this revision. Once there is none,
+    /// there never is one again, so a member that has the revision need not ask a quorum.
+    pub(super) async fn has_predecessor(&self, prefix: &Bytes, revision: i64) -> Result<bool> {
+        let local = self.find_contender(serializable(&created_before(prefix, revision))).await;
+        if local.is_ok_and(|found| found.kv.is_none() && found.header.revision >= revision) {
+            return Ok(false);
+        }
+        Ok(self.predecessor(prefix, revision).await?.kv.is_some())
     }
 
     /// The first [contender](is_contender) in a sorted range of a prefix.
@@ -269,6 +285,20 @@ fn first_created(prefix: &Bytes) -> pb::RangeRequest {
         keys_only: true,
         ..Default::default()
     }
+}
+
+/// A request for the newest key with this prefix that was created before this revision.
+fn created_before(prefix: &Bytes, revision: i64) -> pb::RangeRequest {
+    pb::RangeRequest {
+        sort_order: SortOrder::Descend.into(),
+        max_create_revision: revision.saturating_sub(1),
+        ..first_created(prefix)
+    }
+}
+
+/// The same request, for this member's own data.
+fn serializable(request: &pb::RangeRequest) -> pb::RangeRequest {
+    pb::RangeRequest { serializable: true, ..request.clone() }
 }
 
 /// A request for this key alone, without its value.

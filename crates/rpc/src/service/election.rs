@@ -101,9 +101,8 @@ async fn proclaim_value(
 ) -> Result<pb::ResponseHeader> {
     let LeaderKey { key, rev, lease, .. } = leader;
     let create_revision = if rev == 0 { NO_REVISION } else { rev };
-    // A key that has no predecessor never gets one.
     if let Some(slash) = key.iter().rposition(|byte| *byte == b'/')
-        && client.predecessor(&key.slice(..=slash), create_revision).await?.kv.is_some()
+        && client.has_predecessor(&key.slice(..=slash), create_revision).await?
     {
         return Err(Error::ElectionNotLeader.into());
     }

@@ -79,11 +79,13 @@ pub(super) fn check_renewal(
 }
 
 /// Continues `LeaseTimeToLive` with the leader's response. `lease` is `None` if it does not exist.
+/// This member catches up first, unless it has applied the leader's last change of users and roles.
 pub(crate) fn on_time_to_live(
     reactor: &mut ReactorState,
     call: &CallInfo,
     id: i64,
     lease: Option<apply::LeaseTtl>,
+    users_changed_at: Option<u64>,
 ) -> Result<Next> {
     let header = Some(reactor.header(reactor.link.reader.current_revision()));
     let response = match lease {
@@ -98,6 +100,9 @@ pub(crate) fn on_time_to_live(
     };
     if !reactor.users.may_be_enabled() {
         return write_response(reactor, &response);
+    }
+    if users_changed_at.is_some() && users_changed_at <= reactor.users.current_at() {
+        return respond_if_permitted(reactor, call, &response);
     }
     let bytes = response.keys.iter().map(|key| size_of_val(key) + key.len()).sum();
     submit::read_with_reservation(reactor, call, bytes, ReadOp::LeaseTimeToLive(Box::new(response)))

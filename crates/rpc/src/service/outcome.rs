@@ -1,7 +1,7 @@
 //! Responses to proposals that were applied.
 
 use api::etcdserverpb as pb;
-use api::internal::{InternalRequestRef, OpRef};
+use api::internal::InternalRequestRef;
 use api::service::Rpc;
 use apply::{Outcome, UnfinishedReply, delete_response, put_response, txn_response};
 use auth::Answer;
@@ -10,8 +10,9 @@ use prost::Message as _;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::{Next, Result, unary_too_large, write_response};
-use crate::reactor_state::{PendingProposal, ReactorState};
+use super::{Next, Result, submit, unary_too_large, write_response};
+use crate::call::CallInfo;
+use crate::reactor_state::{Attachment, PendingProposal, ReactorState, ReadOp};
 use crate::task::{CancelFlag, TaskMessage};
 
 /// Writes the response to a proposal that was applied.
@@ -73,11 +74,25 @@ pub(crate) fn grant_another_lease(
     reactor: &mut ReactorState,
     proposal: PendingProposal,
 ) -> Result<Next> {
-    let PendingProposal { call, data, .. } = proposal;
-    let entry = InternalRequestRef::decode(&data).expect("this reactor has encoded it");
-    let Some(OpRef::LeaseGrant(request)) = entry.op else { unreachable!("it is a grant") };
-    let request = pb::LeaseGrantRequest { id: 0, ..super::decode(request)? };
-    super::handle(reactor, &call, &request.encode_to_vec())
+    super::handle(reactor, &proposal.call, &request_of(&proposal)?)
+}
+
+/// Repeats a call whose proposal the leader has turned back, once this member has caught up.
+pub(crate) fn check_again(reactor: &mut ReactorState, proposal: PendingProposal) -> Result<Next> {
+    let call = CallInfo { checked_at: 0, ..proposal.call };
+    submit::read_request(reactor, &call, &request_of(&proposal)?, ReadOp::Retry)
+}
+
+/// The request from which a proposal was made.
+fn request_of(proposal: &PendingProposal) -> Result<Vec<u8>> {
+    let entry = InternalRequestRef::decode(&proposal.data).ok().and_then(|entry| entry.op);
+    let request = entry.expect("this reactor has encoded it").message();
+    Ok(match proposal.attachment {
+        Attachment::ChosenLeaseId => {
+            pb::LeaseGrantRequest { id: 0, ..super::decode(request)? }.encode_to_vec()
+        }
+        _ => request.to_vec(),
+    })
 }
 
 /// Reads the ranges of a reply on a worker thread, and then hands it back to the reactor. The job

@@ -1,5 +1,7 @@
 //! `etcdserverpb.Watch`: passes requests to the watch hub, and encodes its responses.
 
+use std::collections::VecDeque;
+
 use api::error::transport;
 use api::etcdserverpb as pb;
 use api::frame::{MESSAGE_BYTES_MAX, TooLarge};
@@ -13,7 +15,7 @@ use mvcc::{Event, EventKind};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-use super::{Direction, Next, Result, decode, standby, stream_failed, submit};
+use super::{Direction, Next, Result, decode, standby, stream_failed};
 use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{ReactorState, ReadOp};
@@ -21,8 +23,6 @@ use crate::reactor_state::{ReactorState, ReadOp};
 /// Fragments stay below this size even if larger requests are allowed, because gRPC's clients
 /// receive 4 MiB by default.
 const FRAGMENT_BYTES_MAX: usize = 2 << 20;
-/// The watch ID in the response to a rejected create request: etcd's `InvalidWatchID`.
-const INVALID_WATCH_ID: i64 = -1;
 
 /// The state of a watch stream.
 #[derive(Debug)]
@@ -30,84 +30,136 @@ pub(crate) struct WatchStream {
     pub(crate) outbox: Outbox,
     /// Whether the stream is on its owner's list of watch streams that need attention.
     pub(crate) is_scheduled: bool,
+    /// A creation for which this member must catch up, and the requests after it. They wait for as
+    /// long as that takes, while the stream's watchers go on.
+    held: VecDeque<RequestUnion>,
+    /// How many of them had arrived when the member began to catch up.
+    covered: usize,
+    /// Whether a watcher was created on the stream.
+    has_watchers: bool,
 }
 
 impl WatchStream {
     pub(crate) fn new(hub_stream: u64) -> Self {
-        Self { outbox: Outbox::new(hub_stream), is_scheduled: false }
+        Self {
+            outbox: Outbox::new(hub_stream),
+            is_scheduled: false,
+            held: VecDeque::new(),
+            covered: 0,
+            has_watchers: false,
+        }
     }
-}
 
-/// Handles a request on a watch stream. `stream` is the stream's ID at the hub.
-pub(crate) fn request(
-    reactor: &mut ReactorState,
-    call: &CallInfo,
-    stream: u64,
-    request: &[u8],
-) -> Result<Next> {
-    // A lagging standby keeps its existing watchers, so only new ones are checked against the gate.
-    let must_catch_up =
-        reactor.has_gate() && is_create(request) && standby::must_catch_up(reactor, call, request)?;
-    // A watcher outlives its token, so a new password must not be overlooked at its creation.
-    let may_be_revoked = reactor.users.presents_token(call.credentials) && is_create(request);
-    if must_catch_up || may_be_revoked || reactor.users.is_behind_token(call.credentials) {
-        return submit::read_request(reactor, call, request, |range| {
-            ReadOp::WatchRetry(stream, range)
-        });
+    /// Handles a request. All responses come from the hub, so they have the order of the requests.
+    pub(crate) fn request(
+        &mut self,
+        reactor: &mut ReactorState,
+        call: &CallInfo,
+        request: &[u8],
+    ) -> Result<Next> {
+        let request: pb::WatchRequest = decode(request)
+            .inspect_err(|error| stream_failed(reactor, Rpc::Watch, Direction::Receive, error))?;
+        let Some(request) = request.request_union else { return Ok(Next::Wait) };
+        if self.is_backlogged() {
+            self.held.push_back(request);
+        } else if self.must_catch_up(reactor, call, &request)? {
+            self.held.push_back(request);
+            self.catch_up(reactor, call);
+        } else {
+            self.pass_to_hub(reactor, call, request);
+        }
+        Ok(Next::Wait)
     }
-    handle_request(reactor, call, stream, request)
-}
 
-fn is_create(request: &[u8]) -> bool {
-    let request = decode::<pb::WatchRequest>(request);
-    request
-        .is_ok_and(|decoded| matches!(decoded.request_union, Some(RequestUnion::CreateRequest(_))))
-}
-
-/// Handles a request after this member has caught up, if that was necessary.
-pub(crate) fn handle_request(
-    reactor: &mut ReactorState,
-    call: &CallInfo,
-    stream: u64,
-    request: &[u8],
-) -> Result<Next> {
-    let request: pb::WatchRequest = decode(request)
-        .inspect_err(|error| stream_failed(reactor, Rpc::Watch, Direction::Receive, error))?;
-    match request.request_union {
-        Some(RequestUnion::CreateRequest(create)) => {
-            if let Err(error) = check(reactor, call, &create) {
-                return reject_create(reactor, error);
+    /// Continues with the requests that have waited.
+    pub(crate) fn on_caught_up(
+        &mut self,
+        reactor: &mut ReactorState,
+        call: &CallInfo,
+    ) -> Result<()> {
+        while let Some(request) = self.held.pop_front() {
+            if self.covered == 0 && self.must_catch_up(reactor, call, &request)? {
+                self.held.push_front(request);
+                self.catch_up(reactor, call);
+                return Ok(());
             }
-            reactor.observer.start_request(call, || operation::watch(&create));
-            let user = Some(reactor.users.watcher_name(call.credentials));
-            let has = |filter: FilterType| create.filters.contains(&filter.into());
-            reactor.pending.watches.commands.push(Command::Create(Create {
-                stream,
-                watch_id: create.watch_id,
-                no_put: has(FilterType::Noput),
-                no_delete: has(FilterType::Nodelete),
-                key: create.key,
-                range_end: create.range_end,
-                start_revision: create.start_revision,
-                progress_notify: create.progress_notify,
-                prev_kv: create.prev_kv,
-                fragment: create.fragment,
-                user,
-            }));
+            self.covered = self.covered.saturating_sub(1);
+            self.pass_to_hub(reactor, call, request);
         }
-        Some(RequestUnion::CancelRequest(cancel)) => {
-            reactor
-                .pending
-                .watches
-                .commands
-                .push(Command::Cancel { stream, watch_id: cancel.watch_id });
-        }
-        Some(RequestUnion::ProgressRequest(_)) => {
-            reactor.pending.watches.commands.push(Command::Progress { stream })
-        }
-        None => {}
+        self.held.shrink_to_fit();
+        Ok(())
     }
-    Ok(Next::Wait)
+
+    /// Whether requests wait, so that the client must not send more.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Whether a request needs a linearizable read first. A member that lags behind a revocation
+    /// needs none: it has only older events, and ends the watcher when it catches up.
+    fn must_catch_up(
+        &self,
+        reactor: &mut ReactorState,
+        call: &CallInfo,
+        request: &RequestUnion,
+    ) -> Result<bool> {
+        if !matches!(request, RequestUnion::CreateRequest(_)) {
+            return Ok(false);
+        }
+        match standby::must_catch_up(reactor, call, &[]) {
+            Ok(must_catch_up) => {
+                Ok(must_catch_up || reactor.users.is_behind_token(call.credentials))
+            }
+            // A lagging standby keeps its watchers. Without any, the client tries another member.
+            Err(_) if self.has_watchers => Ok(true),
+            Err(denial) => Err(denial),
+        }
+    }
+
+    fn catch_up(&mut self, reactor: &mut ReactorState, call: &CallInfo) {
+        self.covered = self.held.len();
+        reactor.pending.reads.add(call, ReadOp::Watch(self.outbox.stream()));
+    }
+
+    fn pass_to_hub(&mut self, reactor: &mut ReactorState, call: &CallInfo, request: RequestUnion) {
+        let stream = self.outbox.stream();
+        let command = match request {
+            RequestUnion::CreateRequest(create) => match check(reactor, call, &create) {
+                Ok(()) => {
+                    self.has_watchers = true;
+                    reactor.observer.start_request(call, || operation::watch(&create));
+                    Command::Create(creation(
+                        stream,
+                        create,
+                        reactor.users.watcher(call.credentials),
+                    ))
+                }
+                Err(error) => Command::Deny { stream, error },
+            },
+            RequestUnion::CancelRequest(cancel) => {
+                Command::Cancel { stream, watch_id: cancel.watch_id }
+            }
+            RequestUnion::ProgressRequest(_) => Command::Progress { stream },
+        };
+        reactor.pending.watches.commands.push(command);
+    }
+}
+
+fn creation(stream: u64, create: pb::WatchCreateRequest, user: auth::Identity) -> Create {
+    let has = |filter: FilterType| create.filters.contains(&filter.into());
+    Create {
+        stream,
+        watch_id: create.watch_id,
+        no_put: has(FilterType::Noput),
+        no_delete: has(FilterType::Nodelete),
+        key: create.key,
+        range_end: create.range_end,
+        start_revision: create.start_revision,
+        progress_notify: create.progress_notify,
+        prev_kv: create.prev_kv,
+        fragment: create.fragment,
+        user: Some(user),
+    }
 }
 
 /// Whether the user may watch these keys. The end of the range is taken as the client has sent it:
@@ -123,22 +175,6 @@ fn check(
     }
     let key: &[u8] = if create.key.is_empty() { b"\0" } else { &create.key };
     reactor.users.check_range(call.credentials, key, &create.range_end)
-}
-
-/// Rejects a watch create request, with the reason. The stream stays open.
-fn reject_create(reactor: &mut ReactorState, error: Error) -> Result<Next> {
-    let reason = Status::from(error).to_string();
-    let message: Message<'_> = Message {
-        header: Some(reactor.header(reactor.link.reader.current_revision())),
-        watch_id: INVALID_WATCH_ID,
-        created: true,
-        canceled: true,
-        cancel_reason: &reason,
-        ..Message::default()
-    };
-    reactor.frame.clear();
-    reactor.frame.add(&message).map_err(|error| too_large(reactor, error))?;
-    Ok(Next::Respond)
 }
 
 /// Encodes the messages of a response one after another into the reactor's frame, and calls `send`

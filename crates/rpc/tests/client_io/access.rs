@@ -206,7 +206,9 @@ async fn error_of(client: &Client, method: &Method, token: Option<&str>) -> Opti
 
 #[tokio::test]
 async fn an_old_password_achieves_nothing_at_a_lagging_member() {
-    for member in [Member::start(), member_with_signed_tokens("lagging")] {
+    let members = [Member::start(), Member::start(), member_with_signed_tokens("lagging")];
+    members[1].mock.set_led_by_etcd(true);
+    for member in members {
         let users = Users::enabled(&member).await;
         let change = pb::AuthUserChangePasswordRequest {
             name: "root".to_owned(),
@@ -227,23 +229,87 @@ async fn an_old_password_achieves_nothing_at_a_lagging_member() {
 }
 
 #[tokio::test]
-async fn an_old_password_creates_no_watcher_at_a_lagging_member() {
+async fn an_old_password_watches_nothing_newer_at_a_lagging_member() {
     for member in [Member::start(), member_with_signed_tokens("lagging-watch")] {
         let users = Users::enabled(&member).await;
-        let token = authenticate(&users.client, "root").await;
-        let headers = [("token", token.as_str())];
         let change = pb::AuthUserChangePasswordRequest {
-            name: "root".to_owned(),
+            name: "bob".to_owned(),
             password: "new".to_owned(),
             ..Default::default()
         };
         member.mock.lag();
-        let path = "/etcdserverpb.Auth/UserChangePassword";
-        assert_eq!(users.client.call_with(path, &headers, frame(&change)).await.code, 0);
-        let mut stream = users.client.open(WATCH, &headers).await;
+        users.root("/etcdserverpb.Auth/UserChangePassword", &change).await;
+        let mut stream = users.client.open(WATCH, &[("token", &users.bob)]).await;
         stream.send_bytes(frame_of(&request(WATCH)), false);
+        let created: pb::WatchResponse = stream.next().await.expect("a response");
+        assert!(!created.canceled, "{created:?}");
+
+        let root = authenticate(&users.client, "root").await;
+        let put =
+            users.client.call_with(PUT, &[("token", &root)], frame(&kv::put("key", "v"))).await;
+        assert_eq!(put.error(), "0 ");
         let response: pb::WatchResponse = stream.next().await.expect("a response");
-        assert!(response.canceled, "{response:?}");
+        assert!(response.canceled && response.events.is_empty(), "{response:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_member_with_current_users_waits_for_no_read_index_that_etcd_would_not() {
+    const WITH_READ_INDEX: &[&str] = &[
+        // These are linearizable reads in etcd, too.
+        "Range",
+        "RangeStream",
+        "Txn",
+        // These must see the current members, or the current permissions of a role.
+        "MemberAdd",
+        "MemberRemove",
+        "MemberUpdate",
+        "MemberPromote",
+        "Downgrade",
+        "RoleGrantPermission",
+        // A password is hashed only for a caller who is known to be root.
+        "UserAdd",
+        "UserChangePassword",
+        // These send the leader nothing else.
+        "Defragment",
+        "Hash",
+        "HashKV",
+        "Snapshot",
+        "MoveLeader",
+    ];
+    for method in methods_with_users() {
+        let member = Member::start();
+        let users = Users::enabled(&member).await;
+        let reads = member.mock.request_counts().1;
+        error_of(&users.client, method, Some(&users.root)).await;
+        let has_read = member.mock.request_counts().1 > reads;
+        assert_eq!(has_read, WITH_READ_INDEX.contains(&method.name), "{}", method.path);
+    }
+}
+
+#[tokio::test]
+async fn a_lagging_member_serves_a_caller_whom_it_would_deny() {
+    for is_led_by_etcd in [false, true] {
+        let member = Member::start();
+        let users = Users::enabled(&member).await;
+        member.mock.set_led_by_etcd(is_led_by_etcd);
+        let path = "/etcdserverpb.Lease/LeaseGrant";
+        for id in [0, LEASE] {
+            let grant = pb::LeaseGrantRequest { ttl: 60, id };
+            member.mock.lag();
+            let role = pb::AuthRoleAddRequest { name: format!("role{id}") };
+            users.root("/etcdserverpb.Auth/RoleAdd", &role).await;
+            let granted =
+                users.client.call_with(path, &[("token", &users.bob)], frame(&grant)).await;
+            let granted: pb::LeaseGrantResponse = granted.ok();
+            assert!(granted.id != 0 && (id == 0 || granted.id == id), "{granted:?}");
+        }
+        let root = pb::AuthUserGrantRoleRequest { user: "bob".to_owned(), role: "root".to_owned() };
+        member.mock.set_led_by_etcd(false);
+        member.mock.lag();
+        users.root("/etcdserverpb.Auth/UserGrantRole", &root).await;
+        let alarm = methods_with_users().find(|method| method.name == "Alarm").expect("a method");
+        assert_eq!(error_of(&users.client, alarm, Some(&users.bob)).await, None);
     }
 }
 
@@ -304,23 +370,31 @@ async fn a_member_without_users_does_not_catch_up() {
 }
 
 #[tokio::test]
-async fn root_can_rescue_a_member_that_loses_its_leader() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
-    let method = |name| methods_with_users().find(|method| method.name == name).expect("a method");
-    member.mock.pause();
-    let lose_leader = async {
-        eventually_async("a read to wait", async || member.mock.has_paused_event()).await;
-        member.state.leader.store(0, Ordering::Relaxed);
-    };
-    let (error, ()) =
-        tokio::join!(error_of(&users.client, method("Snapshot"), Some(&users.root)), lose_leader);
-    assert_eq!(error, None);
-    for name in ["Status", "MemberList", "Snapshot", "Defragment", "HashKV"] {
-        assert_eq!(error_of(&users.client, method(name), Some(&users.root)).await, None, "{name}");
+async fn root_can_rescue_a_member_that_loses_its_leader_or_stalls() {
+    for stalls in [false, true] {
+        let member = Member::start();
+        let users = Users::enabled(&member).await;
+        let method = |name| methods_with_users().find(|it| it.name == name).expect("a method");
+        let as_root = |name| error_of(&users.client, method(name), Some(&users.root));
+        member.mock.pause();
+        let fail = async {
+            eventually_async("a read to wait", async || member.mock.has_paused_event()).await;
+            if stalls {
+                member.state.set_stalling(true);
+            } else {
+                member.state.leader.store(0, Ordering::Relaxed);
+            }
+        };
+        assert_eq!(tokio::join!(as_root("Snapshot"), fail).0, None);
+        for name in ["Status", "MemberList", "Snapshot", "Defragment", "HashKV"] {
+            assert_eq!(as_root(name).await, None, "{name}");
+        }
+        // The request names no member, which only its handler notices.
+        let expected = if stalls { "bad leader transferee" } else { "not leader" };
+        assert_eq!(as_root("MoveLeader").await, Some(format!("etcdserver: {expected}")));
+        let error = error_of(&users.client, method("Snapshot"), Some(&users.bob)).await;
+        assert_eq!(error.as_deref(), Some("etcdserver: permission denied"));
     }
-    let error = error_of(&users.client, method("Snapshot"), Some(&users.bob)).await;
-    assert_eq!(error.as_deref(), Some("etcdserver: permission denied"));
 }
 
 #[tokio::test]
@@ -330,7 +404,10 @@ async fn the_keys_of_a_lease_are_checked_as_the_leader_reports_them() {
     member.state.leader.store(2, Ordering::Relaxed);
     for (key, expected) in [("k2", "0 "), ("z", "7 etcdserver: permission denied")] {
         let lease = apply::LeaseTtl { ttl: 1, granted_ttl: 2, keys: vec!["k".into(), key.into()] };
-        member.mock.set_leader_response(Ok(rpc::LeaderAnswer::LeaseTtl(Some(lease))));
+        member.mock.set_leader_response(Ok(rpc::LeaderAnswer::LeaseTtl {
+            lease: Some(lease),
+            users_changed_at: None,
+        }));
         let path = "/etcdserverpb.Lease/LeaseTimeToLive";
         let body = frame_of(&request(path));
         let response = users.client.call_with(path, &[("token", &users.bob)], body).await;

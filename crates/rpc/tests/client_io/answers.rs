@@ -16,7 +16,7 @@ const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 /// Another proposal with the same ID.
 fn twin(Proposal { id, .. }: &Proposal, op: OpRef<'_>) -> Proposal {
     let entry = InternalRequestRef { id: *id, op: Some(op), ..Default::default() };
-    Proposal { id: *id, data: entry.encode_to_vec().into() }
+    Proposal::new(*id, entry.encode_to_vec().into())
 }
 
 /// A transaction whose compare does not hold.

@@ -27,7 +27,7 @@ fn current_member() -> Member {
     let version = ClusterVersionSetRequest { ver: "3.7.0".to_owned() }.encode_to_vec();
     let op = Some(OpRef::ClusterVersionSet(&version));
     let data = InternalRequestRef { id: 1, op, ..Default::default() }.encode_to_vec().into();
-    member.commit(replica::Proposal { id: 1, data });
+    member.commit(replica::Proposal::new(1, data));
     member
 }
 

@@ -273,3 +273,20 @@ async fn only_the_leader_proclaims_and_its_key_keeps_its_lease() {
     let kv = setup.get("k/1").await.expect("the leader's key");
     assert_eq!((kv.lease, kv.value), (1, "new".into()));
 }
+
+#[tokio::test]
+async fn a_winner_proclaims_and_releases_with_one_write_and_no_read_index() {
+    let leader = Some(LeaderKey { name: "k".into(), key: "k/1".into(), rev: 2, lease: 1 });
+    let proclaim = ProclaimRequest { leader: leader.clone(), value: "v".into() };
+    for (path, request) in [
+        (UNLOCK, frame(&UnlockRequest { key: "k/1".into() })),
+        ("/v3electionpb.Election/Resign", frame(&ResignRequest { leader })),
+        ("/v3electionpb.Election/Proclaim", frame(&proclaim)),
+    ] {
+        let setup = Setup::start(CAMPAIGN).await;
+        let (proposals, reads) = setup.member.mock.request_counts();
+        setup.win("k", 1).await;
+        assert_eq!(setup.client.call_with(path, &[], request).await.error(), "0 ", "{path}");
+        assert_eq!(setup.member.mock.request_counts(), (proposals + 2, reads), "{path}");
+    }
+}

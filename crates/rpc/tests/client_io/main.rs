@@ -30,3 +30,4 @@ mod range_memory;
 mod reflection;
 mod streams;
 mod unary;
+mod watch_order;

@@ -61,6 +61,9 @@ struct Inner {
     committer: Committer<MemDisk>,
     clock: OsClock,
     index: u64,
+    last_change_of_users: u64,
+    /// Whether the leader neither tells nor checks whether users and roles are current.
+    is_led_by_etcd: bool,
     is_paused: bool,
     /// Whether consensus has received something while it was paused.
     has_paused_event: bool,
@@ -455,6 +458,8 @@ impl MockBackend {
             committer,
             clock: OsClock::new(),
             index: 0,
+            last_change_of_users: 1,
+            is_led_by_etcd: false,
             is_paused: false,
             has_paused_event: false,
             lag: Lag::None,
@@ -502,6 +507,10 @@ impl MockBackend {
     /// read index, as if another member had served it.
     pub(crate) fn lag(&self) {
         self.lock().lag = Lag::FromNextProposal;
+    }
+
+    pub(crate) fn set_led_by_etcd(&self, is_led_by_etcd: bool) {
+        self.lock().is_led_by_etcd = is_led_by_etcd;
     }
 
     /// Delays the work of compactions that were applied.
@@ -567,6 +576,16 @@ impl MockBackend {
                         inner.proposals_to_lose -= lost.len();
                         inbox
                             .push(ReactorMessage::Lost(lost.map(|proposal| proposal.id).collect()));
+                    }
+                    let changed_at = inner.users_changed_at();
+                    let is_outdated = |proposal: &mut Proposal| {
+                        proposal.checked_at != 0
+                            && changed_at.is_none_or(|index| index > proposal.checked_at)
+                    };
+                    let outdated = proposals.extract_if(.., is_outdated).map(|it| it.id);
+                    let outdated = Vec::from_iter(outdated);
+                    if !outdated.is_empty() {
+                        inbox.push(ReactorMessage::Refused(outdated, Error::AuthOldRevision));
                     }
                     inner.propose(proposals, inbox);
                 }
@@ -701,17 +720,22 @@ impl Inner {
             LeaderRequest::LeaseTimeToLive { id, keys } if self.state.is_leader() => {
                 let keys = table.keys(id).filter(|_| keys).map(|key| key.to_vec().into()).collect();
                 let ttl = |ttl| apply::LeaseTtl { ttl: ttl - 1, granted_ttl: ttl, keys };
-                Ok(LeaderAnswer::LeaseTtl(table.get(id).map(|lease| lease.ttl).map(ttl)))
+                let lease = table.get(id).map(|lease| lease.ttl).map(ttl);
+                Ok(LeaderAnswer::LeaseTtl { lease, users_changed_at: self.users_changed_at() })
             }
             _ => self.leader_response.clone(),
         }
+    }
+
+    fn users_changed_at(&self) -> Option<u64> {
+        (!self.is_led_by_etcd).then_some(self.last_change_of_users)
     }
 
     fn propose(&mut self, proposals: Vec<Proposal>, inbox: &Inbox) {
         if self.lag == Lag::FromNextProposal {
             self.lag = Lag::UntilNextRead;
         }
-        let entries = proposals
+        let entries: Vec<_> = proposals
             .into_iter()
             .map(|proposal| {
                 self.index += 1;
@@ -723,6 +747,9 @@ impl Inner {
                 }
             })
             .collect();
+        if let Some(change) = entries.iter().rfind(|entry| apply::may_change_users(entry)) {
+            self.last_change_of_users = change.index;
+        }
         self.apply(Input::Entries(entries), inbox);
     }
 
@@ -758,6 +785,7 @@ impl Inner {
             self.state.change_tokens(std::mem::take(&mut self.unpublished_tokens));
         }
         if let Some(users) = self.unpublished_users.take() {
+            self.hub.set_users(&users);
             self.state.set_auth(users);
         }
         let applied = self.applier.applied_index();

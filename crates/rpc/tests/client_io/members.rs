@@ -258,11 +258,16 @@ async fn the_leader_knows_how_long_leases_live() {
     member.state.leader.store(2, Ordering::Relaxed);
     let request = pb::LeaseTimeToLiveRequest { id: 3, keys: true };
     let lease = apply::LeaseTtl { ttl: 4, granted_ttl: 9, keys: vec!["k".into()] };
-    member.mock.set_leader_response(Ok(LeaderAnswer::LeaseTtl(Some(lease))));
+    member.mock.set_leader_response(Ok(LeaderAnswer::LeaseTtl {
+        lease: Some(lease),
+        users_changed_at: None,
+    }));
     let found: pb::LeaseTimeToLiveResponse =
         call(&client, "Lease/LeaseTimeToLive", &request).await.ok();
     assert_eq!((found.id, found.ttl, found.granted_ttl, found.keys.len()), (3, 4, 9, 1));
-    member.mock.set_leader_response(Ok(LeaderAnswer::LeaseTtl(None)));
+    member
+        .mock
+        .set_leader_response(Ok(LeaderAnswer::LeaseTtl { lease: None, users_changed_at: None }));
     let none: pb::LeaseTimeToLiveResponse =
         call(&client, "Lease/LeaseTimeToLive", &request).await.ok();
     assert_eq!((none.ttl, none.granted_ttl), (-1, 0));

@@ -130,7 +130,7 @@ impl PeerRequests {
         drop(pending);
         let event = match term {
             Some(term) => Event::ProposeAsLeader { term, data: vec![data] },
-            None => Event::Propose(vec![replica::Proposal { id, data }]),
+            None => Event::Propose(vec![replica::Proposal::new(id, data)]),
         };
         let _ = self.consensus.try_send(event);
     }

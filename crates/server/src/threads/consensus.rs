@@ -235,6 +235,7 @@ impl<C: Clock> Consensus<C> {
             self.replica.check_pace(now, &mut effects);
             self.replica.flush(&mut effects);
             self.replica.keep_leases(now, &mut effects);
+            self.state.set_users_changed_at(self.replica.users_changed_at());
             self.dispatch(&mut effects, &mut observer).await;
             // Ticking stops only after a tick that follows the last event, because ticks publish
             // the connection state.
@@ -357,6 +358,7 @@ impl<C: Clock> Consensus<C> {
 
     /// Publishes whether the member has stalled, and logs a change.
     fn publish_stall(&self) {
+        self.state.set_stalling(self.replica.is_stalling());
         let is_stalled = self.replica.is_stalled();
         if is_stalled == self.state.is_stalled() {
             return;

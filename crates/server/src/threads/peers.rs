@@ -212,6 +212,10 @@ impl Owner for EventReceiver {
         }
     }
 
+    fn users_changed_at(&self) -> Option<u64> {
+        self.requests.state.users_changed_at()
+    }
+
     fn pauses_appends(&self, from: u64) -> bool {
         let consensus = self.consensus.clone();
         // This event must not be dropped if the queue is full. The transport calls this on its own

@@ -422,7 +422,7 @@ impl Harness {
         let auth_revision = identity.revision;
         let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
         let data = Bytes::from(request.encode_to_vec());
-        self.send(Event::Propose(vec![Proposal { id, data }]));
+        self.send(Event::Propose(vec![Proposal::new(id, data)]));
         self.run_some_steps()
     }
 

@@ -162,7 +162,7 @@ impl World {
         let id =
             request_id::new(self.nodes[node].identity.metadata.node_id, CLIENT_REACTOR, number);
         let data = InternalRequestRef { id, op: Some(op), ..Default::default() }.encode_to_vec();
-        self.send_event(node, Event::Propose(vec![Proposal { id, data: data.into() }]));
+        self.send_event(node, Event::Propose(vec![Proposal::new(id, data.into())]));
     }
 
     /// Records the response to a write.

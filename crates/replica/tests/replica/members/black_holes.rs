@@ -21,7 +21,7 @@ fn stuck_leader() -> Replica {
     for id in [2, 3] {
         run(&mut replica, Event::Peer(Message { index: 2, ..from(id, MessageType::AppResp, 2) }));
     }
-    run(&mut replica, Event::Propose(vec![Proposal { id: 1, data: Bytes::from_static(b"a") }]));
+    run(&mut replica, Event::Propose(vec![Proposal::new(1, Bytes::from_static(b"a"))]));
     replica
 }
 

@@ -11,7 +11,7 @@ fn request(id: u64) -> Bytes {
 }
 
 fn propose(ids: &[u64]) -> Event {
-    Event::Propose(ids.iter().map(|&id| Proposal { id, data: request(id) }).collect())
+    Event::Propose(ids.iter().map(|&id| Proposal::new(id, request(id))).collect())
 }
 
 /// Receiver, term and number of entries of each message with proposals.
@@ -95,7 +95,7 @@ fn only_proposals_that_can_be_recognized_get_a_term_and_go_to_its_leader() {
     for event in [
         Event::Peer(Message { entries, ..from(3, MessageType::Prop, 0) }),
         propose(&[21, 22]),
-        Event::Propose(vec![Proposal { id: 23, data: request(24) }]),
+        Event::Propose(vec![Proposal::new(23, request(24))]),
         Event::Peer(from(3, MessageType::Heartbeat, 3)),
     ] {
         follower.handle(event, &mut effects);

@@ -211,7 +211,7 @@ impl Leader {
     }
 
     fn propose(&mut self, requests: impl IntoIterator<Item = Bytes>) {
-        let proposals = requests.into_iter().map(|data| Proposal { id: 7, data }).collect();
+        let proposals = requests.into_iter().map(|data| Proposal::new(7, data)).collect();
         self.run(Event::Propose(proposals));
     }
 

@@ -24,7 +24,7 @@ fn a_lone_leader_needs_ticks_only_while_a_write_is_under_way() {
         let effects = step(&mut replica, Event::Tick);
         assert!(effects.is_empty(), "{effects:?}");
     }
-    let effects = step(&mut replica, Event::Propose(vec![Proposal { id: 1, data: "a".into() }]));
+    let effects = step(&mut replica, Event::Propose(vec![Proposal::new(1, "a".into())]));
     assert!(replica.needs_ticks(), "the disk may stall");
     settle(&mut replica, effects);
     assert!(replica.needs_ticks(), "apply may fall behind");

@@ -124,6 +124,11 @@ impl Call for PendingProposal {
             _ => KeyScope::Keys,
         }
     }
+
+    #[inline]
+    fn checked_at(&self) -> u64 {
+        self.call.checked_at
+    }
 }
 
 /// The member as [`Admission`] sees it.
@@ -264,7 +269,7 @@ impl Proposals {
     pub(crate) fn add_unawaited(&mut self, op: OpRef<'_>) -> u64 {
         let id = self.ids.next_id();
         let data = encode(id, &auth::Identity::default(), op);
-        self.admission.add_unawaited(replica::Proposal { id, data });
+        self.admission.add_unawaited(replica::Proposal::new(id, data));
         self.unawaited_count += 1;
         id
     }

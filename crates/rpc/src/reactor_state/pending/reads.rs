@@ -51,10 +51,11 @@ pub(crate) enum ReadOp {
     /// Handle the request in the batch's arena again: this member did not know its token the first
     /// time, or its RBAC state may have been stale.
     Retry(Range<usize>),
-    /// The same for a request that is also handled if the member loses its leader meanwhile.
+    /// The same for a request that is also handled if the member loses its leader or stalls.
     Rescue(Range<usize>),
-    /// The same for a request of a watch stream, with the stream's ID at the watch hub.
-    WatchRetry(u64, Range<usize>),
+    /// Continue the requests of the watch stream that has this ID at the watch hub. If the read
+    /// fails, it is repeated, because an error would end the stream's watchers.
+    Watch(u64),
 }
 
 impl ReadOp {
@@ -103,8 +104,7 @@ impl PendingRead {
         let (ReadOp::Range(range)
         | ReadOp::RangeStream(range)
         | ReadOp::Retry(range)
-        | ReadOp::Rescue(range)
-        | ReadOp::WatchRetry(_, range)) = &mut self.op
+        | ReadOp::Rescue(range)) = &mut self.op
         else {
             return (self, Vec::new());
         };
@@ -167,6 +167,8 @@ pub(crate) struct Reads {
     read_round_deadline: Instant,
     /// Served batches, whose memory is used again.
     free_batches: Vec<ReadBatch>,
+    /// The calls and IDs of the watch streams whose read has failed, until the next tick.
+    failed_watches: Vec<(CallInfo, u64)>,
 }
 
 impl Reads {
@@ -177,6 +179,7 @@ impl Reads {
             in_flight_batches: FxHashMap::default(),
             read_round_deadline: now,
             free_batches: Vec::new(),
+            failed_watches: Vec::new(),
         }
     }
 
@@ -239,7 +242,16 @@ impl Reads {
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        !self.in_flight_batches.is_empty()
+        !self.in_flight_batches.is_empty() || !self.failed_watches.is_empty()
+    }
+
+    /// Repeats the failed reads of the watch streams that are still open.
+    pub(super) fn retry_watches(&mut self, is_open: impl Fn(u64) -> bool) {
+        for (call, stream) in std::mem::take(&mut self.failed_watches) {
+            if is_open(stream) {
+                self.add(&call, ReadOp::Watch(stream));
+            }
+        }
     }
 
     /// Requests a read index from consensus for the iteration's reads.
@@ -315,6 +327,12 @@ impl Reads {
         failures: &mut Vec<Failure>,
     ) {
         for read in batch.waiters.drain(..) {
+            if let ReadOp::Watch(stream) = read.op
+                && error != Error::Stopped
+            {
+                self.failed_watches.push((read.call, stream));
+                continue;
+            }
             // If a read for a lease times out, the client is told that there is no leader.
             let is_leaderless = error == Error::Timeout && read.op.is_for_lease();
             let error = if is_leaderless { Error::NoLeader } else { error };

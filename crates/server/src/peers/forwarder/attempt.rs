@@ -95,12 +95,12 @@ impl AttemptTask {
                 .renew(url, &renew_ids, auth_epochs, self.timeout(), on_responses)
                 .await?
         } else {
-            let on_response = |position: usize, lease: Option<LeaseTtl>| {
+            let on_response = |position: usize, lease: Option<LeaseTtl>, users_changed_at| {
                 let lease = lease.map(|LeaseTtl { ttl, granted_ttl, keys }| {
                     let keys = keys.into_iter().map(Into::into).collect();
                     apply::LeaseTtl { ttl, granted_ttl, keys }
                 });
-                self.respond(position, LeaderAnswer::LeaseTtl(lease));
+                self.respond(position, LeaderAnswer::LeaseTtl { lease, users_changed_at });
             };
             self.connections.times_to_live(url, &ttl_requests, self.timeout(), on_response).await?
         };
@@ -135,7 +135,9 @@ async fn handle_locally(request: Request, requests: &PeerRequests) -> Option<Lea
         Request::RenewIfCurrent { id, auth_epoch } => (id, Some(auth_epoch)),
         Request::TimeToLive { id, keys } => {
             let result = requests.time_to_live(id, keys).await;
-            return to_definitive_response(result).map(LeaderAnswer::LeaseTtl);
+            let lease = to_definitive_response(result)?;
+            let users_changed_at = requests.state.users_changed_at();
+            return Some(LeaderAnswer::LeaseTtl { lease, users_changed_at });
         }
     };
     match requests.renew(id, auth_epoch).await {

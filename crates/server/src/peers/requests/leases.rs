@@ -1,5 +1,7 @@
 //! Passes lease requests to consensus, for this member's clients and for other members.
 
+use std::sync::atomic::Ordering;
+
 use replica::{Event, LeaseRequest, LeaseResponse};
 use transport::LeaseRefusal;
 
@@ -27,7 +29,12 @@ impl PeerRequests {
         id: i64,
         auth_epoch: Option<u64>,
     ) -> Result<i64, LeaseRefusal> {
-        if auth_epoch.is_some_and(|epoch| epoch < self.state.auth.read().epoch()) {
+        // Another member may have acknowledged a change that this one has not applied.
+        let is_outdated = |epoch| {
+            self.state.users_changed_at() > Some(self.state.applied.load(Ordering::Acquire))
+                || epoch < self.state.auth.read().epoch()
+        };
+        if auth_epoch.is_some_and(is_outdated) {
             return Err(LeaseRefusal::OutdatedUsers);
         }
         failpoint_async!(beforeServeHTTPLeaseRenew);

@@ -82,7 +82,10 @@ fn is_cheap_enough(stage: &WatchStage, commands: &[Command]) -> bool {
         }
     }
     let is_cheap = |command: &Command| match command {
-        Command::Create(_) | Command::Cancel { .. } | Command::Ack { .. } => true,
+        Command::Create(_)
+        | Command::Deny { .. }
+        | Command::Cancel { .. }
+        | Command::Ack { .. } => true,
         Command::Progress { .. } | Command::Close { .. } => {
             stage.hub.stats().watchers <= knobs::VISITED_WATCHERS_MAX.get()
         }

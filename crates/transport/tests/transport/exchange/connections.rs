@@ -126,7 +126,7 @@ async fn times_to_live(
     leases: &[(i64, bool)],
 ) -> (Option<LeasesPerRequest>, Vec<(usize, Option<usize>)>) {
     let mut responses = Vec::new();
-    let on_response = |position: usize, lease: Option<transport::LeaseTtl>| {
+    let on_response = |position: usize, lease: Option<transport::LeaseTtl>, _| {
         responses.push((position, lease.map(|lease| lease.keys.len())));
     };
     let result =

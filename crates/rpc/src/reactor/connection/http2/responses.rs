@@ -79,6 +79,7 @@ impl CallOwner for Http2 {
         let Some(call) = self.calls.get(&stream) else { return };
         let unsent = self.engine.unsent(stream);
         match &call.state {
+            CallState::Stream(CallStream::Watch(watch)) if watch.is_backlogged() => {}
             CallState::Stream(CallStream::Watch(_)) if !reactor.pending.watches.has_capacity() => {
                 self.blocked_watch_streams.push(stream);
             }
