@@ -425,8 +425,8 @@ impl Session {
         Ok(())
     }
 
-    /// Prints a response that only confirms the command's work. Whoever has chosen a format wants
-    /// to read it, so it is a result then.
+    /// Prints a response that only confirms the command's work. With `--write-out`, a program
+    /// reads it, so it is a result then.
     pub(crate) fn confirm(&self, output: &CommandOutput<'_>) -> Result<(), Exit> {
         let text = self.printer.print(output)?;
         match self.is_simple() {

@@ -2,6 +2,7 @@
 //!
 //! Records that compare equal stay in key order, whatever the direction: etcd does not define their
 //! order, but its sort does the same with short results.
+// DIFF(etcd): in a longer result, etcd's order of equal records is arbitrary.
 
 use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};

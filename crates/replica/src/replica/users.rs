@@ -13,6 +13,7 @@
 //!   it.
 //! - A `ReadIndexResp` with `reject` and without entries has the IDs of those that were turned back
 //!   in its `context`.
+// DIFF(etcd): etcd's leader appends each proposal.
 
 use known_bugs::known_bug;
 use raft::{Message, MessageType};

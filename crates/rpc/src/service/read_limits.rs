@@ -10,7 +10,6 @@ use api::txn::{decode_committed, decode_txn_request};
 use api::{Code, Error, Status};
 use apply::{MeasureError, ReadLimits};
 use bytes::Bytes;
-use known_bugs::known_bug;
 use mvcc::Reader;
 use platform::Yielder;
 use prost::Message as _;
@@ -75,9 +74,6 @@ fn check_permissions(
     call: &CallInfo,
     txn: &pb::TxnRequest,
 ) -> std::result::Result<(), Error> {
-    if known_bug!("large-write-denied") {
-        return reactor.users.check_txn(call.credentials, txn);
-    }
     if !reactor.users.is_enabled() {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! Rejects settings that restrict who may connect, if no port would enforce them.
 //!
-//! A certificate or a CA bundle alone restricts nobody, so it may stand beside URLs without TLS.
+//! A certificate or a CA bundle alone restricts no caller, so it may stand beside plain URLs.
 //!
 //! DIFF(etcd): etcd starts with each of these configurations, and admits strangers.
 
@@ -105,7 +105,7 @@ impl Flags {
                 self.urls
             ));
         }
-        // Anybody can get a certificate from the system's CAs, but not one with an allowed name.
+        // A stranger can get a certificate from the system's CAs, but not one with an allowed name.
         let uses_system_cas = options.client_cert_auth && (has_common_names || has_host_names);
         if options.trusted_ca.is_none() && !uses_system_cas {
             return Err(format!(
