@@ -15,7 +15,7 @@ use transport::{
     Call, Connections, KEEP_ALIVES_PER_REQUEST_MAX, LeasesPerRequest, PeerUrl, Socket,
 };
 
-use super::node::{Node, SLOW_LEASE};
+use super::node::{Node, SLOW_LEASE, USERS_CHANGED_AT};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 
@@ -263,6 +263,28 @@ async fn one_request_queries_many_ttls() {
     }
     let too_many = [(8, false); KEEP_ALIVES_PER_REQUEST_MAX + 1];
     assert_eq!(times_to_live(&url, &too_many).await, (None, vec![]));
+}
+
+#[tokio::test]
+async fn each_ttl_tells_the_last_change_of_users_if_that_is_requested() {
+    let node = Node::start(1);
+    let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
+    let connections = Connections::new(None);
+    for (id, exists) in [(8, true), (0, false)] {
+        let mut responses = Vec::new();
+        let on_response = |_, lease: Option<_>, index| responses.push((lease.is_some(), index));
+        let leases = [(id, false), (id, true)];
+        let result = connections.times_to_live(url.clone(), &leases, PATIENCE, on_response).await;
+        result.expect("a response");
+        assert_eq!(responses, [(exists, Some(USERS_CHANGED_AT)); 2]);
+    }
+
+    // A member that does not request it recognizes a missing lease by a record of length 0.
+    let response = node.send_raw_request(
+        "POST /leases/internal HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 4\r\n\
+         X-Quorate-Times-To-Live: 1\r\n\r\n\x0a\x02\x08\0",
+    );
+    assert!(response.ends_with("\r\n\r\n6\r\n\0\0\0\0\0\0\r\n0\r\n\r\n"), "{response:?}");
 }
 
 #[tokio::test]

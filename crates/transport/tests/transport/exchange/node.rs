@@ -27,6 +27,8 @@ pub(crate) const NEVER: Duration = Duration::from_secs(3600);
 pub(crate) const SNAP: &str = "/member/snap";
 /// The lease whose keep-alives the test answers itself.
 pub(crate) const SLOW_LEASE: i64 = 3;
+/// What each node tells as [`Owner::users_changed_at`].
+pub(crate) const USERS_CHANGED_AT: u64 = 41;
 
 /// Passes events to the test, and handles requests as a member would.
 pub(crate) struct Recorder {
@@ -44,6 +46,10 @@ pub(crate) struct Recorder {
 }
 
 impl Owner for Recorder {
+    fn users_changed_at(&self) -> Option<u64> {
+        Some(USERS_CHANGED_AT)
+    }
+
     fn has_database(&self) -> bool {
         true
     }
