@@ -5,6 +5,7 @@ use testkit::etcd::Failure;
 use testkit::eventually;
 use testkit::injection::{self, Injection};
 
+use crate::auth::{add_users, enable, login};
 use crate::support::{NO_HEALTH_CHECK, add_member, led_by_first, with_one_leader};
 
 /// Makes each fsync of a process take an hour, until the result is dropped.
@@ -64,4 +65,31 @@ fn a_leader_with_a_slow_disk_knows_each_change_that_a_follower_has_acknowledged(
             cluster.change(follower, "Cluster/MemberRemove", &pb::MemberRemoveRequest { id });
         assert_eq!(refusal_to_promote(id), "etcdserver: member not found");
     }
+}
+
+#[test]
+fn a_member_whose_wal_stalls_serves_the_rescues_of_root() {
+    if let Some(reason) = injection::missing() {
+        return testkit::skip(&format!("a stalled disk, since strace cannot attach: {reason}"));
+    }
+    // The member counts a stall in election timeouts, so the one with the usual timeout stalls.
+    let cluster = led_by_first("rescue", 3, &["--bcrypt-cost=4"]);
+    cluster.make_leader(1);
+    let target_id = cluster.id(2);
+    add_users(&cluster.server(1).client());
+    enable(&cluster.server(1).client());
+    let token = login(cluster.server(0), "root");
+    let client = |number| cluster.server(number).client().with(&token);
+    // Only the WAL stalls, because a snapshot needs a commit of the database, as in etcd.
+    let pid = cluster.server(0).pid();
+    let _stall = Injection::on_threads(pid, &["disk"], "fdatasync", "delay_enter=3600000000")
+        .expect("strace attaches");
+    client(1).put(b"a", b"v").expect("a quorum");
+
+    let stalled = client(0);
+    let mut snapshot = stalled.stream("Maintenance/Snapshot", &pb::SnapshotRequest {});
+    while snapshot.next::<pb::SnapshotResponse>().expect("a chunk").remaining_bytes > 0 {}
+    let request = pb::MoveLeaderRequest { target_id };
+    let moved = stalled.call::<pb::MoveLeaderResponse>("Maintenance/MoveLeader", &request);
+    assert_eq!(moved, Err(Failure::Status(9, api::Error::NotLeader.to_string())));
 }
