@@ -344,6 +344,9 @@ impl World {
         let process = self.nodes[node].process.as_ref();
         let identity = process.map(|process| rbac::identity(process, caller)).unwrap_or_default();
         let data = self.proposal(id, &identity, op);
+        let is_checked = self.plan.has_users
+            && !self.nodes[node].simulates_etcd
+            && matches!(op, Op::Grant { .. } | Op::Revoke(_) | Op::Compact(_));
         let Some(process) = &mut self.nodes[node].process else { return };
         match (op, data) {
             (_, Some(data)) => {
@@ -353,10 +356,12 @@ impl World {
                     Op::PutAndRange { .. } => KeyScope::LongRange,
                     _ => KeyScope::Keys,
                 };
+                let checked_at = if is_checked { process.applier.applied_index() } else { 0 };
+                self.observer.on_proposal(id, checked_at);
                 let deadline = self.deadline_at_member(&self.clients.pending[&id]);
                 self.admit(
                     node,
-                    Write { id, client, data, key_scope: scope, deadline },
+                    Write { id, client, data, key_scope: scope, deadline, checked_at },
                     &identity.name,
                 );
             }
@@ -381,7 +386,10 @@ impl World {
                 self.on_result(node, reply.id, Some(reply.took));
                 self.handle_reply(node, reply.id, reply.result);
             }
-            Output::Rejected(id, _) => {
+            Output::Rejected(id, error) => {
+                if error == api::Error::AuthOldRevision {
+                    self.count_event("checked write turned back");
+                }
                 self.on_result(node, id, None);
                 self.fail(node, id);
             }

@@ -136,6 +136,10 @@ pub struct Observer {
     pub held_back_leaders: u64,
     /// The IDs of the clients' requests among the recorded entries.
     committed_request_ids: BTreeSet<u64>,
+    /// The index of the last committed entry that may change users or roles.
+    users_changed_at: u64,
+    /// The IDs of the requests that were checked by outdated users and roles.
+    outdated_request_ids: BTreeSet<u64>,
     /// How many states were compared.
     pub states_compared: u64,
     /// All violations found so far.
@@ -182,6 +186,9 @@ impl Observer {
         for entry in entries {
             if entry.entry_type.is_conf_change() {
                 self.committed_changes.insert(entry.index);
+            }
+            if entry.index > self.users_changed_at && apply::may_change_users(entry) {
+                self.users_changed_at = entry.index;
             }
             let term = entry.term;
             let actual = CommittedEntry { term, checksum: checksum(entry) };
@@ -249,6 +256,14 @@ impl Observer {
     #[must_use]
     pub fn next_election_at(&self, term: u64) -> Option<u64> {
         self.elected_at.range(term + 1..).map(|(_, at)| *at).min()
+    }
+
+    /// Records a client's write with its [`replica::Proposal::checked_at`]. It must never be
+    /// committed if a later change of users or roles is committed already.
+    pub fn on_proposal(&mut self, id: u64, checked_at: u64) {
+        if (1..self.users_changed_at).contains(&checked_at) {
+            self.outdated_request_ids.insert(id);
+        }
     }
 
     /// Checks that proposals which a member reports as lost are not committed.
@@ -525,6 +540,10 @@ impl Observer {
             && request_id::reactor_of(request.id) == CLIENT_REACTOR;
         if is_of_client && !self.committed_request_ids.insert(request.id) {
             self.violation(format!("request {:x} is committed twice", request.id));
+        }
+        if is_of_client && self.outdated_request_ids.contains(&request.id) {
+            let id = request.id;
+            self.violation(format!("request {id:x} is committed, but outdated users permitted it"));
         }
         if let (Some(op), Some((_, users))) = (request.op, self.users.last_key_value()) {
             let mut changed = RbacModel::clone(users);

@@ -3,7 +3,6 @@
 //! [`Outbox`] and [`Commands`].
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use api::key_value::KeyValueRef;
 use api::service::Rpc;

@@ -42,6 +42,8 @@ pub struct Write {
     pub key_scope: KeyScope,
     /// When the client's timeout ends, by the member's clock.
     pub deadline: Option<Duration>,
+    /// See [`Proposal::checked_at`].
+    pub checked_at: u64,
 }
 
 impl Call for Write {
@@ -68,6 +70,10 @@ impl Call for Write {
 
     fn key_scope(&self) -> KeyScope {
         self.key_scope
+    }
+
+    fn checked_at(&self) -> u64 {
+        self.checked_at
     }
 }
 
@@ -218,6 +224,7 @@ impl World {
             data: entry(id, &identity, op),
             key_scope: KeyScope::Keys,
             deadline: None,
+            checked_at: 0,
         };
         self.admit(node, write, &identity.name);
         let write_path = &mut self.nodes[node].write_path;

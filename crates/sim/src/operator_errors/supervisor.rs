@@ -1,9 +1,12 @@
 //! Process startup and exit in runs with operator errors. The flags and the disk determine the
 //! member ID, and a supervisor restarts the process whenever it exits.
 
-use cluster::Cluster;
+use cluster::{Cluster, Member};
+use heal::HealFiles;
+use replica::boot::repetition::{Answer, Repetition};
 use replica::boot::{ForceFlag, Start};
 use replica::identity::has_seen_run;
+use replica::survey::Access;
 
 use super::operator::member_at;
 use super::volume;
@@ -35,9 +38,34 @@ impl World {
             true => deployment.force_flag.is_some_and(|flag| flag != ForceFlag::Unset),
             false => deployment.force_in_config,
         };
-        let flag = ForceFlag::read(&files, is_set).map_err(|err| Exit::Disk(err.to_string()))?;
-        deployment.force_flag = Some(flag);
+        let disk_error = |err: std::io::Error| Exit::Disk(err.to_string());
+        let mut flag = ForceFlag::read(&files, is_set).map_err(disk_error)?;
+        if flag == ForceFlag::Spent
+            && (!self.heals(node) || HealFiles(files.clone()).is_intact())
+            && let Ok(locked) = files.try_lock(Access::Write)
+            && let Some(repetition) = Repetition::find(&locked, &self.nodes[node].identity.name)
+        {
+            let answers = self.answers_for(node, &repetition);
+            // The record may be gone even if the disk fails.
+            if !repetition.is_refuted_by(&answers) {
+                self.nodes[node].deployment.volume.has_run_with_force = false;
+            }
+            flag = repetition.conclude(&files, &answers).map_err(disk_error)?;
+        }
+        self.nodes[node].deployment.force_flag = Some(flag);
         Ok(flag)
+    }
+
+    /// What the peers that `node` can reach answer, before its spent flag acts again.
+    fn answers_for(&self, node: usize, repetition: &Repetition) -> Vec<Answer> {
+        let answer = |peer: &Member| {
+            let is_at_url = |other: &usize| peer.peer_urls.contains(&url(*other));
+            let host = &self.nodes[self.reachable(node).into_iter().find(is_at_url)?];
+            let cluster_id = host.process.as_ref().map(|process| process.applier.cluster().id());
+            let runs = host.process.is_some() || host.healing.task.is_some();
+            runs.then_some(Answer { from: peer.id, cluster_id })
+        };
+        repetition.peers.iter().filter_map(answer).collect()
     }
 
     /// Processes the flags as the server does before it opens its files. Returns whether it forces

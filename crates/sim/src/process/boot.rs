@@ -271,6 +271,7 @@ fn load(
         log: wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() },
         replay: apply::Options::default(),
         max_learners: settings.max_learners,
+        peer_urls: Vec::new(),
         unix_time: Duration::ZERO,
     };
     let prepared = boot::prepare(files, start).map_err(failed)?;

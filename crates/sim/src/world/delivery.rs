@@ -33,6 +33,10 @@ impl World {
             // etcd does not say whether it is fit to lead.
             message.index = 0;
         }
+        if self.nodes[from].simulates_etcd && message.msg_type == raft::MessageType::Heartbeat {
+            // Nor does it check the proposals of its followers.
+            message.log_term = 0;
+        }
         let kind = message.msg_type as u64;
         self.trace.add(
             self.now,
