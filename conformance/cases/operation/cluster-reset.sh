@@ -36,7 +36,8 @@ rm -rf data2 data3
 # The first member comes back on the ports of number 4.
 from_file 4 data1 'force-new-cluster: true'
 up 4
-ctl 4 member update "$(member_id 4 1)" --peer-urls "$(peer_url 4)"
+# Only etcd still lists the former URL here.
+ctl 4 member update "$(ctl 4 member list | cut -d, -f1)" --peer-urls "$(peer_url 4)"
 stop 4
 cluster=n1=$(peer_url 4)
 from_file 4 data1

@@ -31,6 +31,13 @@ pub fn is_data_loss(refusal: &Refusal) -> bool {
     }
 }
 
+/// Where the member with this journal had its WAL when it last ran. The path is relative to the
+/// data directory if the WAL was in there.
+#[must_use]
+pub fn recorded_wal_dir(journal: &[u8]) -> Option<PathBuf> {
+    Journal::decode(journal)?.meta.wal_dir.map(PathBuf::from)
+}
+
 /// Why a member stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
@@ -74,6 +81,14 @@ impl<D: Disk> HealFiles<D> {
             loss.record(reason, &mut journal);
         }
         self.save(&journal)
+    }
+
+    /// Whether the journal can be read, and records neither a loss nor unverified data.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        self.load().is_ok_and(|Journal { stage, meta, .. }| {
+            matches!(stage, Stage::New | Stage::Healthy) && !meta.is_provisional
+        })
     }
 
     /// The terms that the member has applied in earlier runs.

@@ -57,7 +57,7 @@ mod successor;
 
 pub use blocker::{Blocker, HealRejection, LearnerLimit};
 pub use copy::revision_to_compare;
-pub use files::{HealFiles, Loss, is_data_loss};
+pub use files::{HealFiles, Loss, is_data_loss, recorded_wal_dir};
 pub use hash_check::{HashCheck, HashCheckResult, check_pages};
 pub use history::History;
 pub use monitor::{Action, MemberState, Monitor, MonitorOptions};

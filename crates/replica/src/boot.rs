@@ -22,6 +22,7 @@ mod old_cluster;
 mod open;
 mod outrun;
 mod prepare;
+pub mod repetition;
 mod replay;
 mod restart;
 mod start;

@@ -17,7 +17,7 @@ use bolt::ReadTx;
 use cluster::{LoggedMembers, RestoreError};
 use platform::Disk;
 use raft::{ConfChange, Entry, EntryId, EntryType};
-use wal::{Lookup, Replay, SnapshotRecord};
+use wal::{Lookup, Replay, Salvage, SnapshotRecord};
 
 use self::writes::Overlap;
 pub use self::writes::has_last_write;
@@ -257,6 +257,43 @@ impl Database {
         let default_wal = wal::open_for_read(&files.disk, &files.default_wal_dir(), snapshot);
         default_wal.is_ok_and(|replay| replay.entries.is_empty())
             || has_last_write(&self.reader, later_entries)
+    }
+
+    /// Whether the entries that a corrupted WAL still has continue this database. As at a start,
+    /// that needs proof only if the WAL has a newer snapshot.
+    pub(crate) fn is_continued_by<D: Disk>(
+        &self,
+        files: &DataDir<D>,
+        salvage: &Salvage,
+    ) -> Result<bool, Mismatch> {
+        let Salvage { metadata, snapshots, earlier, entries, .. } = salvage;
+        if metadata.is_some_and(|ids| !self.known_ids.contains(&ids.node_id)) {
+            return Err(Mismatch::Members);
+        }
+        let applied = self.applied;
+        if let Some(last) = earlier.last().filter(|last| last.index == applied.index)
+            && self.has_exact_term
+            && last.term != applied.term
+        {
+            return Err(Mismatch::Term { applied, logged: last.term });
+        }
+        if let Some(request) = self.last_request
+            && let Some(is_logged) = has_request(earlier, request)
+        {
+            return if is_logged { Ok(true) } else { Err(Mismatch::Request(request.index)) };
+        }
+        let snapshot = snapshots.iter().rfind(|record| record.index <= applied.index);
+        let replay = Replay { entries: entries.clone(), ..Replay::default() };
+        if self.is_restored_over(files, &snapshot.cloned().unwrap_or_default(), &replay) {
+            return Err(Mismatch::Restored);
+        }
+        if snapshots.iter().all(|record| record.index <= applied.index) {
+            return Ok(true);
+        }
+        let is_whole_history = earlier.len() as u64 == applied.index && starts_empty(snapshots);
+        let has_all_puts =
+            || Overlap::count(&self.reader, earlier).is_some_and(|it| it.is_complete());
+        Ok(has_last_write(&self.reader, earlier) && (!is_whole_history || has_all_puts()))
     }
 
     pub(crate) fn has_other_members(&self, snapshot: &SnapshotRecord, replay: &Replay) -> bool {

@@ -12,6 +12,7 @@
 mod lock;
 mod newer;
 mod refusal;
+mod rescue;
 mod verdict;
 mod wal_contents;
 
@@ -23,6 +24,7 @@ pub use self::lock::{Access, Locked};
 pub use self::newer::NewerVersion;
 pub(crate) use self::newer::sets_newer_version;
 pub use self::refusal::{Cause, Refusal};
+pub use self::rescue::Rescue;
 pub use self::verdict::Accepted;
 pub(crate) use self::verdict::{CatchUp, Continuation, check_header};
 pub use self::wal_contents::WalContents;

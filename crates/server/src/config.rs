@@ -76,6 +76,9 @@ pub struct Config {
     pub listen_metrics_urls: Vec<Url>,
     /// The peer URLs that this member advertises to the cluster.
     pub advertise_peer_urls: Vec<Url>,
+    /// The value of `advertise_peer_urls` if that is not set. A forced start does not take it.
+    #[doc(hidden)]
+    pub implicit_peer_urls: Vec<Url>,
     /// The client URLs that this member advertises to the cluster.
     pub advertise_client_urls: Vec<Url>,
     /// The members of the initial cluster, as `name=url,name=url`.

@@ -92,6 +92,11 @@ pub(crate) fn launch_dry_run<T>(
     })
 }
 
+/// Whether self-healing, if it is on, knows of nothing wrong with the member's data.
+pub(crate) fn is_intact(config: &Config) -> bool {
+    !config.self_heal || HealFiles(config.files()).is_intact()
+}
+
 fn disk_error(files: &DataDir<OsDisk>, err: io::Error) -> LaunchError {
     LaunchError::data_dir("self-heal in", &files.member_dir(), err)
 }

@@ -26,10 +26,10 @@ use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::spawn::outside_runtime;
 use crate::standby::SharedDetector;
-use crate::start::announce;
 use crate::start::failure::StartFailure;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
+use crate::start::{announce, force_flag};
 use crate::storage::free_space;
 use crate::threads::access_log::AccessLogWriter;
 use crate::threads::certificate_check::CertificateCheck;
@@ -148,11 +148,8 @@ impl Member {
             options::auth_settings(&config)?;
         }
         let last_failover = standby::complete_failover(&config, &start_report)?;
-        let force_flag = ForceFlag::read(&config.files(), config.force_new_cluster)
-            .map_err(|err| LaunchError::data_dir("read", &config.files().member_dir(), err))?;
-        if force_flag == ForceFlag::Spent {
-            announce::spent_force_flag(&config);
-        }
+        let is_intact = || heal::is_intact(&config);
+        let force_flag = force_flag::read(&config, &security.peers, &start_report, is_intact)?;
         let notices = Notices::new(&config.words(), {
             let start_report = start_report.clone();
             move |notice| {
@@ -221,7 +218,11 @@ impl Member {
         announce::configuration(config, resources, context.is_initialized);
         announce::host(config, resources);
 
-        let (disks, mut loaded) = Disks::open(context, clock, start_mode, ports.peer_port())?;
+        let is_forced = context.is_initialized && matches!(start_mode, Start::Forced);
+        let tls = &security.peers;
+        let port = ports.peer_port();
+        let open = || Disks::open(context, clock, start_mode, port);
+        let (disks, mut loaded) = force_flag::answer_while(is_forced, config, tls, port, open)?;
         let failover_detector =
             SharedDetector::new(config, options.extra_settings.standby(), loaded.cluster.id());
         let standby = context.prepare_standby(&mut loaded, &failover_detector);
@@ -252,15 +253,8 @@ impl Member {
         announce::starting(config, &loaded.cluster, loaded.member_id);
         let apply_settings = context.apply_settings.clone();
         let check = data_check(config);
-        let restored = restore(
-            &shared,
-            &security.peers,
-            loaded,
-            apply_settings,
-            start_mode,
-            check,
-            version_pin,
-        )?;
+        let load = || restore(&shared, tls, loaded, apply_settings, start_mode, check, version_pin);
+        let restored = force_flag::answer_while(is_forced, config, tls, port, load)?;
         if let Some(heal_record) = &shared.self_heal {
             heal_record.start_at(&restored.applier, &restored.replica);
         }

@@ -5,6 +5,7 @@ pub(crate) mod announce;
 pub(crate) mod data_dir;
 pub(crate) mod discovery;
 pub(crate) mod failure;
+pub(crate) mod force_flag;
 mod join;
 pub(crate) mod old_peers;
 pub(crate) mod resolve;

@@ -41,6 +41,7 @@ mod purge;
 mod reading;
 mod record;
 mod replay;
+mod salvage;
 pub mod scan;
 pub mod snap;
 mod survey;
@@ -60,5 +61,7 @@ pub use record::{Metadata, SnapshotRecord};
 #[doc(hidden)]
 pub use replay::TERM_MAX;
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
+#[doc(hidden)]
+pub use salvage::Salvage;
 pub use survey::Survey;
 pub use writer::{Options, PREPARED_NAMES, SEGMENT_BYTES, Wal};

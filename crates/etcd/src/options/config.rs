@@ -27,6 +27,7 @@ pub(super) fn read(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Result
         diagnostics,
         default_host::find,
     );
+    config.record_implicit_peer_urls(values);
     if config.initial_cluster == table::INITIAL_CLUSTER.default {
         config.initial_cluster = single_member_cluster(&config)?;
     }

@@ -17,6 +17,7 @@ mod downgrade;
 mod embedded;
 mod emptied;
 mod failpoints;
+mod forced;
 mod healing;
 mod healing_operator_errors;
 mod healing_repair;

@@ -332,27 +332,6 @@ fn force_new_cluster_restarts_one_member_alone() {
 }
 
 #[test]
-fn force_new_cluster_acts_again_only_as_the_log_says() {
-    for flags in [&[][..], &["--self-heal"]] {
-        let mut cluster = Cluster::start("force-once", 1, flags);
-        let force = |cluster: &mut Cluster| {
-            cluster.insert(0, cluster.launch(0, 1, "new").flags(&["--force-new-cluster"]).start());
-        };
-        drop(cluster.take(0).kill());
-        force(&mut cluster);
-        add_member(&cluster, 0, 1, true);
-        drop(cluster.take(0).kill());
-        force(&mut cluster);
-        assert_eq!(cluster.list(0).len(), 2);
-        let record = cluster.data(0).join("member/forced");
-        assert_contains(&cluster.take(0).terminate().log(), &record.display().to_string());
-        std::fs::remove_file(record).expect("a file");
-        force(&mut cluster);
-        assert_eq!(cluster.list(0).len(), 1);
-    }
-}
-
-#[test]
 fn a_non_member_is_rejected() {
     let mut cluster = Cluster::start("refused", 3, &[]);
     let non_member = cluster.launch(3, 4, "existing").end();

@@ -437,7 +437,7 @@ fn a_defragmentation_keeps_the_owner_of_the_database() {
 }
 
 #[test]
-fn a_restore_applies_the_wal_beside_a_database_or_fails() {
+fn a_restore_applies_the_wal_beside_a_database_or_says_what_it_lacks() {
     let test_dir = TestDir::new("unapplied");
     let restore = |file: &str, target: &str| {
         let flags = "--skip-hash-check --bump-revision=0";
@@ -470,18 +470,33 @@ fn a_restore_applies_the_wal_beside_a_database_or_fails() {
 
     let segment = "data/member/wal/0000000000000000-0000000000000000.wal";
     test_dir.write(segment, &[0x7f; 1 << 12]);
-    test_dir.fails_with(COMMANDS[2], "restore the copy");
-    test_dir.write("copy.db", &before);
-    assert!(restore("copy.db", "behind").contains(", 101, 100, "));
+    let text = test_dir.succeeds(COMMANDS[2]);
+    assert!(
+        text.contains("all writes up to revision 101, and it cannot be known whether"),
+        "{text}"
+    );
 }
 
 #[test]
-fn a_database_whose_wal_is_elsewhere_is_restored_only_with_it() {
+fn a_database_whose_recorded_wal_is_elsewhere_is_restored_only_with_it() {
     let test_dir = TestDir::new("separate-wal");
     let put = api::etcdserverpb::PutRequest { key: "late".into(), ..Default::default() };
     test_dir.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
     let [default, separate] = ["data/member/wal", "log"].map(|dir| test_dir.0.join(dir));
     fs::rename(&default, &separate).expect("moved");
+    let record = |wal_dir: &str| {
+        let journal = format!("sound\ncluster 1 attempts 0\n[]\n{{\"wal_dir\":\"{wal_dir}\"}}\n");
+        test_dir.write("data/member/self-heal", journal.as_bytes());
+    };
+    let succeeds_without_wal = || {
+        assert!(test_dir.succeeds(COMMANDS[2]).contains("no WAL is beside this database"));
+        fs::remove_dir_all(test_dir.0.join("new")).expect("removed");
+    };
+    succeeds_without_wal();
+    record("member/wal");
+    succeeds_without_wal();
+    record("/mnt/log");
+    test_dir.fails_with(COMMANDS[2], "--wal-dir /mnt/log");
     test_dir.fails_with(COMMANDS[2], "`ln -sT WAL-DIR data/member/wal`");
     // This is a volume that is not mounted.
     fs::create_dir(&default).expect("a folder");

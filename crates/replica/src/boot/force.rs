@@ -6,6 +6,11 @@
 //!
 //! DIFF(etcd): etcd drops the entries after the commit index.
 //!
+//! If its peer URLs are set explicitly, it takes them by an ordinary update entry. No member could
+//! join it at a former address.
+//!
+//! DIFF(etcd): etcd keeps the former URLs.
+//!
 //! Unless the member was the only voter, it may lack acknowledged writes, so its revision is
 //! [bumped](super::bump).
 //!
@@ -19,7 +24,7 @@
 //!
 //! DIFF(etcd): etcd keeps it, and a later start can install it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::bump;
@@ -115,8 +120,11 @@ impl Changes {
 }
 
 /// Commits all entries, and further ones that remove the other members. Only `state` changes here,
-/// not the WAL.
-pub(super) fn force_new_cluster(state: &mut State) -> Result<Changes, ForceError> {
+/// not the WAL. The member gets `peer_urls`, unless there are none.
+pub(super) fn force_new_cluster(
+    state: &mut State,
+    peer_urls: &[String],
+) -> Result<Changes, ForceError> {
     let State { cluster, hard_state, snapshot, entries, applied, .. } = state;
     let commit = hard_state.commit.max(*applied);
     if known_bug!("force-drops-wal-tail") {
@@ -137,6 +145,8 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Changes, ForceError
         data: change.encode_to_vec().into(),
     };
     let mut conf_changes = single_member_changes(&members, cluster.local_id())?;
+    // This follows the removals, because another member may have had these URLs.
+    conf_changes.extend(url_update(&members, cluster.local_id(), peer_urls));
     let voters = members.values().filter(|member| !member.is_learner).map(|member| member.id);
     let is_bumped = !voters.eq([cluster.local_id()]);
     if is_bumped {
@@ -174,7 +184,7 @@ fn cancel_removal(local_id: u64, entries: &mut [Entry], commit: u64) -> usize {
 
 /// The members once these entries are applied. An addition that apply will reject counts, too,
 /// which only leads to a needless removal.
-fn members_after<'a>(
+pub(super) fn members_after<'a>(
     cluster: &Cluster,
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Result<BTreeMap<u64, Member>, ForceError> {
@@ -203,6 +213,18 @@ fn members_after<'a>(
         }
     }
     if is_removed { Err(ForceError::Removed) } else { Ok(members) }
+}
+
+/// The change that gives the member `id` these URLs, unless there are none or it has them.
+fn url_update(members: &BTreeMap<u64, Member>, id: u64, urls: &[String]) -> Option<ConfChange> {
+    let urls = BTreeSet::from_iter(urls);
+    let has_urls = |member: &Member| BTreeSet::from_iter(&member.peer_urls) == urls;
+    if urls.is_empty() || members.get(&id).is_some_and(has_urls) {
+        return None;
+    }
+    let member = Member { id, peer_urls: urls.into_iter().cloned().collect(), ..Member::default() };
+    let context = Bytes::from(member.to_json());
+    Some(ConfChange { change_type: UpdateNode, node_id: id, context, id: 0 })
 }
 
 /// The configuration changes after which `local_id` is the only member, and a voter.

@@ -2,7 +2,8 @@
 //!
 //! A state file records that the last start had the flag. No other file can show that: the WAL is
 //! purged, a leader's snapshot replaces the database, and only self-healing keeps a journal. Nor
-//! does any of them show a start without the flag.
+//! does any of them show a start without the flag. Some starts are a
+//! [repetition](super::repetition), for which the file is removed.
 //!
 //! DIFF(etcd): etcd removes the other members at each start with the flag.
 
@@ -57,11 +58,16 @@ impl ForceFlag {
             Self::New => return dir.replace(StateFile::Forced, &[]),
             Self::Unset if dir.has(StateFile::Forced) => {
                 // A file that stays only makes a later start ignore the flag, and say so.
-                let removed = dir.disk.remove(&dir.state_path(StateFile::Forced));
-                let _ = removed.and_then(|()| dir.disk.sync_dir_if_possible(&dir.member_dir()));
+                let _ = Self::forget(dir);
             }
             Self::Unset | Self::Spent => {}
         }
         Ok(())
+    }
+
+    /// Removes the record of the last start's flag.
+    pub(super) fn forget<D: Disk>(dir: &DataDir<D>) -> io::Result<()> {
+        dir.disk.remove(&dir.state_path(StateFile::Forced))?;
+        dir.disk.sync_dir_if_possible(&dir.member_dir())
     }
 }

@@ -96,7 +96,7 @@ pub fn judge<D: Disk>(locked: &Locked<D>, start: &Start) -> Result<Accepted, Err
         let dir = &locked.dir;
         let mut backend = Backend::of_file(file.clone(), backend::Options::default())?;
         let state = State::restore(&mut backend, dir, &wal.snapshot, wal.replay().clone())?;
-        let forced = state.map(|mut state| force_new_cluster(&mut state)).transpose()?;
+        let forced = state.map(|mut state| force_new_cluster(&mut state, &[])).transpose()?;
         // A member that follows a failover begins without data, and would serve an empty cluster
         // under the new ID.
         if forced.is_some_and(|forced| forced.adds_member) && dir.has(StateFile::Failover) {

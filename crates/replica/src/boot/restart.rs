@@ -21,7 +21,9 @@ impl<D: Disk> Opened<D> {
             let path = self.storage.dir.state_path(StateFile::Forced);
             Error::Folder { operation: "open", path, source }
         })? == ForceFlag::New;
-        let changes = if is_forced { Some(force::force_new_cluster(&mut state)?) } else { None };
+        let changes = is_forced
+            .then(|| force::force_new_cluster(&mut state, &self.options.peer_urls))
+            .transpose()?;
         state.cluster.set_max_learners(self.options.max_learners);
         sync_storage_version(&state.cluster, &mut self.backend)?;
         let marker = bump::pending_marker(&state);

@@ -33,6 +33,8 @@ pub struct Options {
     pub replay: apply::Options,
     /// `--max-learners`.
     pub max_learners: usize,
+    /// `--initial-advertise-peer-urls`, which a forced start takes. Empty unless it is set.
+    pub peer_urls: Vec<String>,
     /// The wall clock, from which a forced start takes its revision.
     pub unix_time: Duration,
 }

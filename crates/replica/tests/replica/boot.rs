@@ -224,7 +224,7 @@ fn an_interrupted_first_start_is_repeated_only_under_its_ids() {
     let alone = FirstStart::found(&Cluster::from_members(7, [member(3)]), 3);
     let loaded = opened.begin(alone, &Start::Ordinary).expect("the join goes on");
     assert_eq!((loaded.member_id, loaded.cluster.id()), (1, 9));
-    assert!(matches!(loaded.boot, replica::Boot::Join));
+    assert!(matches!(loaded.boot, Boot::Join));
 }
 
 fn learner(id: u64) -> Member {
@@ -281,6 +281,27 @@ fn a_forced_start_leaves_only_its_member() {
         let entries = logged_entries(&disk);
         assert_eq!(loaded.forced.expect("changes").commit, entries.len() as u64);
         assert_eq!(changes_in(&entries[3..]), expected);
+    }
+}
+
+#[test]
+fn a_forced_member_takes_the_peer_urls_that_are_set() {
+    use ConfChangeType::{RemoveNode, UpdateNode};
+    let removal = (4, RemoveNode, 2);
+    for (peer_urls, expected) in [
+        (Vec::new(), vec![removal]),
+        (member(LOCAL).peer_urls, vec![removal]),
+        (member(7).peer_urls, vec![removal, (5, UpdateNode, LOCAL)]),
+        (member(2).peer_urls, vec![removal, (5, UpdateNode, LOCAL)]),
+    ] {
+        let disk = survivor(&[member(LOCAL), member(2)], None, 2);
+        let options = boot::Options { peer_urls: peer_urls.clone(), ..options() };
+        let prepared = boot::prepare(&files(&disk), &Start::Forced).expect("accepted");
+        let (opened, state) = prepared.open(disk.clone(), &options).expect("open");
+        let loaded = opened.resume(state.expect("it has run"), &Start::Forced).expect("a member");
+        assert_eq!(changes_in(&logged_entries(&disk)), expected);
+        let urls = if peer_urls.is_empty() { member(LOCAL).peer_urls } else { peer_urls };
+        assert_eq!(loaded.cluster.member(LOCAL).expect("a member").peer_urls, urls);
     }
 }
 

@@ -19,7 +19,14 @@ pub(crate) fn options() -> boot::Options {
     let backend = backend::Options { map_bytes: 1 << 20, alloc_bytes: 0, ..Default::default() };
     let log = wal::Options { segment_bytes: 64 << 10, ..Default::default() };
     let replay = apply::Options::default();
-    boot::Options { backend, log, replay, max_learners: 1, unix_time: Duration::ZERO }
+    boot::Options {
+        backend,
+        log,
+        replay,
+        max_learners: 1,
+        peer_urls: Vec::new(),
+        unix_time: Duration::ZERO,
+    }
 }
 
 /// Opens or creates the database, whatever the other files are.

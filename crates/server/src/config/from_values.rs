@@ -28,6 +28,7 @@ macro_rules! conversions {
                     listen_client_http_urls: urls(values, &table::LISTEN_CLIENT_HTTP_URLS),
                     listen_metrics_urls: urls(values, &table::LISTEN_METRICS_URLS),
                     advertise_peer_urls: urls(values, &table::INITIAL_ADVERTISE_PEER_URLS),
+                    implicit_peer_urls: Vec::new(),
                     advertise_client_urls: urls(values, &table::ADVERTISE_CLIENT_URLS),
                     initial_cluster_existing: values.text(&table::INITIAL_CLUSTER_STATE) == "existing",
                     bootstrap_defrag_threshold_bytes: defrag_megabytes.saturating_mul(1 << 20),
@@ -43,7 +44,16 @@ macro_rules! conversions {
                     git_sha: crate::GIT_SHA.to_owned(),
                 };
                 $(config.$side.$tls_field = values.get(&table::$tls_setting);)*
+                config.record_implicit_peer_urls(values);
                 config
+            }
+
+            /// Marks the advertised peer URLs as implicit, unless `values` has that setting.
+            #[doc(hidden)]
+            pub fn record_implicit_peer_urls(&mut self, values: &Values) {
+                if values.non_empty(&table::INITIAL_ADVERTISE_PEER_URLS).is_none() {
+                    self.implicit_peer_urls.clone_from(&self.advertise_peer_urls);
+                }
             }
 
             /// Takes the fields of all changeable settings from `requested`.

@@ -1,5 +1,6 @@
 //! The peer port: its listeners and its acceptor thread.
 
+use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -95,8 +96,10 @@ impl PeerPort {
             let accept = || self.accept_until_stopped(limit, &stopper, serve);
             let acceptor = thread::Builder::new().name(ACCEPTOR.to_owned());
             acceptor.spawn_scoped(scope, accept).map_err(LaunchError::resources)?;
-            work();
+            // The scope waits for the acceptor, also after a panic.
+            let result = panic::catch_unwind(AssertUnwindSafe(work));
             stopper.stop();
+            result.unwrap_or_else(|payload| panic::resume_unwind(payload));
             Ok(())
         })
     }

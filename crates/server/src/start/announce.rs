@@ -8,7 +8,7 @@ use cluster::{Cluster, hex};
 use daemon::log::List;
 use gotext::std_duration;
 use platform::{Disk, OsDisk, Resources};
-use replica::data_dir::{MEMBER, SET_ASIDE_PREFIX, StateFile};
+use replica::data_dir::{MEMBER, SET_ASIDE_PREFIX};
 use tracing::{info, warn};
 
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};
@@ -180,15 +180,6 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
         "v2-deprecation" = V2_DEPRECATION,
         "quorate-version" = env!("CARGO_PKG_VERSION"),
         "starting an etcd server"
-    );
-}
-
-/// Logs that `--force-new-cluster` is left over from the last start.
-pub(crate) fn spent_force_flag(config: &Config) {
-    warn!(
-        path = %config.files().state_path(StateFile::Forced).display(),
-        advice = "to force a new cluster again, stop this member, delete that file, and start it. A start without the flag also deletes the file",
-        "ignoring --force-new-cluster, which acts once, and was already set at the last start"
     );
 }
 

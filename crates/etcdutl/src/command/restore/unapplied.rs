@@ -1,73 +1,68 @@
-//! The writes that only the WAL beside a member's database has, which a restore applies.
-//!
-//! As in a forced start, all entries count. The commit index on disk lags behind, so any entry
-//! after it may have been acknowledged.
+//! The writes that only the WAL beside a member's database has. A restore applies those that it
+//! can [rescue](Rescue), and says what it leaves out.
 //!
 //! DIFF(etcd): the upstream tool ignores the WAL.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cluster::Cluster;
 use platform::OsDisk;
 use platform::fs::{self, Stat as _};
-use raft::Entry;
 use replica::boot::apply_entries;
-use replica::data_dir::DataDir;
-use replica::survey::{Refusal, Survey};
+use replica::data_dir::{DataDir, StateFile};
+use replica::survey::{Refusal, Rescue};
 
 use crate::database::{Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::snapshot_file::Backup;
 use crate::{log, progress};
 
-const ADVICE: &str = "To restore the database without those writes, copy it to an empty \
-                      directory, and restore the copy.";
-
-/// The entries that follow `backup`, if it is a member's database or a copy of one, and a WAL is
-/// beside `path`. A member's database that has none beside it is refused, since its WAL may be in
-/// a `--wal-dir`.
-pub(super) fn read(path: &Path, backup: &Backup<'_>, is_verified: bool) -> Result<Vec<Entry>> {
+/// What the files beside `path` add to `backup`, if that is a member's database or a copy of one.
+/// It is refused only if the member has recorded a `--wal-dir` that may have later writes.
+pub(super) fn read(path: &Path, backup: &Backup<'_>, is_verified: bool) -> Result<Rescue> {
     let resolved = fs::canonicalize(path).map_err(Failure::disk("stat", path))?;
     // The database, or its directory, may be a link to another volume.
     let paths = [path, &resolved];
     let in_place = paths.into_iter().find(|path| path.ends_with("snap/db"));
     // A member's database may still end with the hash of the snapshot that it began as.
     if backup.has_hash() && in_place.is_none() {
-        return Ok(Vec::new());
+        return Ok(Rescue::default());
     }
-    let Some(dir) = paths.into_iter().find_map(files_with_wal) else {
-        if let Some(database) = in_place.filter(|_| !is_verified) {
-            return Err(missing_wal(database));
-        }
-        let message = "no WAL is beside this database, so writes that only the member's WAL has \
-                       are not restored";
-        log::warn(message, &[]);
-        return Ok(Vec::new());
+    let rescue = match paths.into_iter().find_map(files_with_wal) {
+        Some(dir) => Rescue::find(&dir, &backup.database),
+        None => Rescue { is_end_unknown: !is_verified, ..Rescue::default() },
     };
-    let refuse = |problem: String| {
-        let message = "the WAL beside the database may have later writes, but cannot be applied";
-        Failure::new(format!("{message}: {problem}")).with_advice(ADVICE)
-    };
-    match Survey::with_database(&dir, Ok(Some(backup.database.clone()))).verdict() {
-        Ok(accepted) => accepted.unapplied_entries().map_err(|received| {
-            let received = received.display();
-            refuse(format!("it continues the snapshot {received}, which has later data"))
-        }),
-        Err(Refusal::Ahead { .. } | Refusal::NeedsEtcd { .. }) => Ok(Vec::new()),
-        Err(refusal) => Err(refuse(refusal.to_string())),
+    let lacks_its_wal = rescue.is_end_unknown
+        && matches!(rescue.refusal, None | Some(Refusal::Foreign(_) | Refusal::Ahead { .. }));
+    if let Some(member_dir) = in_place.and_then(|database| database.ancestors().nth(2))
+        && lacks_its_wal
+        && let Some(wal_dir) = separate_wal_dir(member_dir)
+    {
+        return Err(wal_is_elsewhere(&wal_dir, &member_dir.join("wal")));
     }
+    Ok(rescue)
 }
 
-fn missing_wal(database: &Path) -> Failure {
-    let wal_dir = database.ancestors().nth(2).unwrap_or(database).join("wal");
-    let problem = "this is a member's database, but its WAL is not beside it, and may have later \
-                   writes";
-    Failure::new(problem)
-        .with_advice(&format!(
-            "If the member has a --wal-dir, link to it with `ln -sT WAL-DIR {}`, and try again.",
-            shell::path(&wal_dir)
-        ))
-        .with_advice(ADVICE)
+/// The `--wal-dir` that self-healing has recorded in the directory `member`, which may have any
+/// name now.
+fn separate_wal_dir(member_dir: &Path) -> Option<PathBuf> {
+    let layout = DataDir::new(OsDisk, Path::new(""), None);
+    let path = member_dir.join(layout.state_path(StateFile::Journal).file_name()?);
+    heal::recorded_wal_dir(&fs::read(path).ok()?).filter(|dir| *dir != layout.wal_dir)
+}
+
+fn wal_is_elsewhere(recorded: &Path, default: &Path) -> Failure {
+    let problem = format!(
+        "this database's member has run with the --wal-dir {}, which may have later writes",
+        recorded.display()
+    );
+    let link = format!(
+        "Link to that directory with `ln -sT WAL-DIR {}`, and try again.",
+        shell::path(default)
+    );
+    Failure::new(problem).with_advice(&link).with_advice(
+        "If that WAL is lost, copy the database to an empty directory, and restore the copy.",
+    )
 }
 
 /// The files around a database of any name, if they include a WAL: that of the member in whose
@@ -91,16 +86,46 @@ fn data_dir_of(database: &Path) -> Option<DataDir<OsDisk>> {
     })
 }
 
-/// Applies the entries to the copy of their database.
-pub(super) fn apply(entries: &[Entry], copy: &Path, timeout: LockTimeout) -> Result {
-    if entries.is_empty() {
-        return Ok(());
+/// Adds what was rescued to the copy of the database, and logs what the result lacks.
+pub(super) fn apply(rescue: &Rescue, copy: &Path, timeout: LockTimeout) -> Result {
+    if let Some(received) = &rescue.received {
+        let fields = [("path", received.to_string_lossy().into())];
+        log::info("taking the later database that the member had received", &fields);
+        fs::remove_file(copy).map_err(Failure::disk("remove", copy))?;
+        Backup::open(received, true, timeout)?.copy_to(copy)?;
     }
-    log::info("applying the WAL beside the database", &[("entries", entries.len().into())]);
-    let Database { backend, mut committer } = Database::open(copy, timeout)?;
-    let cluster = Cluster::restore(&backend)?;
-    progress::step("applying the WAL", || {
-        apply_entries(backend, &mut committer, cluster, apply::Options::default(), entries)
-    })?;
+    let entries = &rescue.entries;
+    if !entries.is_empty() {
+        log::info("applying the WAL beside the database", &[("entries", entries.len().into())]);
+        let Database { backend, mut committer } = Database::open(copy, timeout)?;
+        let cluster = Cluster::restore(&backend)?;
+        progress::step("applying the WAL", || {
+            apply_entries(backend, &mut committer, cluster, apply::Options::default(), entries)
+        })?;
+    }
+    if rescue.refusal.is_some() || rescue.is_end_unknown {
+        let revision = mvcc::stored_revision(&Database::open(copy, timeout)?.backend.reader())?;
+        let cause = rescue.refusal.as_ref().map(|refusal| ("cause", refusal.to_string().into()));
+        log::warn(&describe_loss(rescue, revision), cause.as_slice());
+    }
     Ok(())
+}
+
+/// Says what a restore lacks that has all writes up to `revision`.
+fn describe_loss(rescue: &Rescue, revision: i64) -> String {
+    let Rescue { refusal, left_out, is_end_unknown, .. } = rescue;
+    let problem = match refusal {
+        Some(_) => "the WAL beside this database cannot be used as it is",
+        None => "no WAL is beside this database",
+    };
+    let entries = format!("its entries {} to {}", left_out.start, left_out.end.saturating_sub(1));
+    let loss = match (left_out.is_empty(), is_end_unknown) {
+        (true, false) => "nothing is left out".to_owned(),
+        (true, true) => "it cannot be known whether the member had later writes".to_owned(),
+        (false, false) => format!("{entries} are left out"),
+        (false, true) => {
+            format!("{entries} are left out, and it cannot be known whether more followed")
+        }
+    };
+    format!("{problem}: the restore has all writes up to revision {revision}, and {loss}")
 }
