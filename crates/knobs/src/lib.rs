@@ -7,7 +7,9 @@
 //! value depends only on the seed and the knob's name, and stays the same while the process runs.
 //!
 //! These are no knobs: a limit that refuses something, a timeout, a stored format, a size that
-//! clients rely on, and a buffer that decides whether a compaction cancels a slow watcher.
+//! clients rely on, and a buffer that decides whether a compaction cancels a slow watcher. Nor is
+//! the size of a batch of forwarded keep-alives: each batch needs a connection, and the handshakes
+//! for tiny ones overload the leader.
 //!
 //! The table below declares each knob with its production value and the range of its tiny values. A
 //! range begins at the least value that the code supports, unless that would only make the tests
@@ -157,9 +159,6 @@ knobs! {
     /// The most in-flight keep-alives of one stream that failed their first check. They wait for
     /// apply, where nothing else bounds their memory.
     KEEP_ALIVE_RECHECKS_MAX = 256, tiny 1..=2;
-    /// The number of leases that a member puts into one request to the leader, which accepts the
-    /// production value.
-    RELAYED_LEASES_PER_REQUEST = 1024, tiny 1..=3;
 
     // Replication.
 

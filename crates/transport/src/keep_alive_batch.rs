@@ -31,8 +31,6 @@ use crate::url::PeerUrl;
 
 /// The maximum number of leases in one request.
 pub const KEEP_ALIVES_PER_REQUEST_MAX: usize = 1024;
-const _: () =
-    assert!(knobs::RELAYED_LEASES_PER_REQUEST.production() <= KEEP_ALIVES_PER_REQUEST_MAX);
 
 /// The header that marks a batched request and its response.
 pub(crate) const BATCH_HEADER: HeaderName = HeaderName::from_static("x-quorate-renewals");

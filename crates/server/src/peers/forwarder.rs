@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
-use transport::{Call, Connections, PeerUrl, Refusal};
+use transport::{Call, Connections, KEEP_ALIVES_PER_REQUEST_MAX, PeerUrl, Refusal};
 
 use self::attempt::{AttemptTask, Progress};
 use super::promotion::LocalPromoter;
@@ -100,7 +100,7 @@ impl Forwarder {
         progress: mpsc::UnboundedSender<Progress>,
     ) -> Self {
         Self {
-            relay: Relay::new(requests.state.member_id, knobs::RELAYED_LEASES_PER_REQUEST.get()),
+            relay: Relay::new(requests.state.member_id, KEEP_ALIVES_PER_REQUEST_MAX),
             epoch: Instant::now(),
             connections: new_connections(&requests, &descriptors),
             descriptors,
