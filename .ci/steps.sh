@@ -367,7 +367,7 @@ step_suite_sample() {
 }
 
 step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: ' --waits
-step_faults_sample() { with_knobs "$debug/faults" --ours "${1:-$debug}/etcd" --story kill-leader; }
+step_faults_sample() { "$debug/faults" --ours "${1:-$debug}/etcd" --story kill-leader; }
 
 step twins-sample 10m 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --busy
 step_twins_sample() { "$debug/twins" --ours "$debug/etcd" --cell continents --burst={locks,times-to-live,watchers,many-streams}; }

@@ -8,8 +8,7 @@
 //!
 //! These are no knobs: a limit that refuses something, a timeout, a stored format, a size that
 //! clients rely on, and a buffer that decides whether a compaction cancels a slow watcher. Nor is
-//! the size of a batch of forwarded keep-alives: each batch needs a connection, and the handshakes
-//! for tiny ones overload the leader.
+//! the size of a batch of forwarded keep-alives, because each batch in flight needs a connection.
 //!
 //! The table below declares each knob with its production value and the range of its tiny values. A
 //! range begins at the least value that the code supports, unless that would only make the tests
