@@ -50,9 +50,7 @@ repairs
 
 overwrite 'the wal'/*.wal saved wrong
 fails etcdutl verify "$(data 1)" "${wal[@]}"
-expect 'restore the copy' follow --skip-hash-check NEW-DIR=from-database
-cp "$(db 1)" copy.db
-etcdutl snapshot restore copy.db --skip-hash-check --data-dir from-database
+expect 'cannot be known' follow --skip-hash-check NEW-DIR=from-database
 starts --data-dir from-database
 
 fails etcdutl backup repair 'the store' --data-dir "$(data 1)" "${wal[@]}"

@@ -20,14 +20,16 @@ use std::time::Instant;
 
 use harness::prometheus::Programs;
 use harness::{Outcome, our_binary, our_tool};
-use lexopt::prelude::Long;
+use lexopt::prelude::{Long, ValueExt as _};
 
 use machines::Machines;
 use reader::Reader;
 
 type Result<T = ()> = std::result::Result<T, String>;
 
-const USAGE: &str = "usage: cargo xtask manual [--ours PATH]";
+const USAGE: &str = "usage: cargo xtask manual [--ours PATH] [--step TEXT]...
+
+--step runs only the steps whose names have one of these texts. Name those that they need, too.";
 /// The pages in `docs` whose shell blocks must all be run, or marked. Each group is one case.
 const PAGES: [&[&str]; 9] = [
     &["operate/backup.md"],
@@ -55,19 +57,27 @@ fn main() -> ExitCode {
     harness::main(USAGE, parse, run)
 }
 
-/// Returns the path of the server, if one is given.
-fn parse(mut args: lexopt::Parser) -> std::result::Result<Option<PathBuf>, lexopt::Error> {
-    let mut quorate = None;
+#[derive(Debug, Default)]
+struct Options {
+    /// The path of the server.
+    quorate: Option<PathBuf>,
+    /// Parts of the names of the steps to run; all run if there is none.
+    steps: Vec<String>,
+}
+
+fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error> {
+    let mut options = Options::default();
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => quorate = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
+            Long("step") => options.steps.push(args.value()?.string()?),
             _ => return Err(arg.unexpected()),
         }
     }
-    Ok(quorate)
+    Ok(options)
 }
 
-fn run(quorate: Option<PathBuf>) -> Result<bool> {
+fn run(Options { quorate, steps }: Options) -> Result<bool> {
     let has_explicit_binary = quorate.is_some();
     let etcd = our_binary(quorate)?;
     let etcdctl = our_tool("etcdctl", &etcd, has_explicit_binary)?;
@@ -77,12 +87,16 @@ fn run(quorate: Option<PathBuf>) -> Result<bool> {
         Err(reason) => outcome.skipped.push(format!("the manual: {reason}")),
         Ok(_) if !machines::is_isolated() => {
             // The namespaces have no network, so Go must have the modules before.
-            etcd_35()?;
-            return machines::run_isolated(&[Path::new("--ours"), &etcd]);
+            if is_chosen(&steps, scenario::ETCD_35) {
+                etcd_35()?;
+            }
+            let mut args = vec![Path::new("--ours"), &etcd];
+            args.extend(steps.iter().flat_map(|text| ["--step", text].map(Path::new)));
+            return machines::run_isolated(&args);
         }
         Ok(Programs { prometheus, promtool }) => {
             outcome.case("each alert fires in promtool", prometheus::test_rules(&promtool));
-            follow_pages(&[etcd, etcdctl, etcdutl, prometheus], &mut outcome)?;
+            follow_pages(&[etcd, etcdctl, etcdutl, prometheus], &steps, &mut outcome)?;
         }
     }
     outcome.print_skipped();
@@ -104,11 +118,15 @@ fn etcd_35() -> Result<PathBuf> {
     harness::tools::folders()?.release("3.5.37")
 }
 
+fn is_chosen(steps: &[String], name: &str) -> bool {
+    steps.is_empty() || steps.iter().any(|text| name.contains(text))
+}
+
 /// Runs the scenario. Each step continues from the one before, so the first failure ends it.
-fn follow_pages(binaries: &[PathBuf], outcome: &mut Outcome) -> Result {
+fn follow_pages(binaries: &[PathBuf], steps: &[String], outcome: &mut Outcome) -> Result {
     let machines = Machines::create(binaries)?;
     let mut reader = Reader::open(&PAGES.concat(), &machines)?;
-    for (name, step) in scenario::STEPS {
+    for (name, step) in scenario::STEPS.into_iter().filter(|(name, _)| is_chosen(steps, name)) {
         let started_at = Instant::now();
         let result = reader.open_shell().and_then(|()| step(&mut reader, &machines));
         println!("{:5.1} s {name}", started_at.elapsed().as_secs_f64());
@@ -121,7 +139,7 @@ fn follow_pages(binaries: &[PathBuf], outcome: &mut Outcome) -> Result {
             return Ok(());
         }
     }
-    for group in PAGES {
+    for group in PAGES.into_iter().filter(|_| steps.is_empty()) {
         let result = group.iter().try_for_each(|&page| reader.has_finished(page));
         outcome.case(&format!("each shell block of {} has run", group.join(", ")), result);
     }

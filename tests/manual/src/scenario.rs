@@ -13,8 +13,11 @@ use crate::{Result, prometheus};
 
 type Step = fn(&mut Reader<'_>, &Machines) -> Result;
 
+/// The step that needs a build of etcd.
+pub(crate) const ETCD_35: &str = "a new cluster of etcd 3.5";
+
 /// Each step begins in a new shell, with the cluster that the one before has left.
-pub(crate) const STEPS: [(&str, Step); 28] = [
+pub(crate) const STEPS: [(&str, Step); 30] = [
     ("back up, break and restore one member", backup::run),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
@@ -29,6 +32,7 @@ pub(crate) const STEPS: [(&str, Step); 28] = [
     ("a lost quorum", runbooks::lost_quorum),
     ("restore a cluster", runbooks::restore),
     ("restore it again, from the backup", runbooks::restore_backup),
+    ("restore all members from one snapshot", runbooks::restore_all),
     ("slow requests", runbooks::slow_requests),
     ("renew certificates", runbooks::renew_certificates),
     ("the sample configuration file", examples::sample_file),
@@ -37,12 +41,13 @@ pub(crate) const STEPS: [(&str, Step); 28] = [
     ("the flags of Talos", examples::talos),
     ("a user for Patroni", examples::patroni),
     ("rotate the CA", runbooks::rotate_ca),
-    ("a new cluster of etcd 3.5", migration::set_up_etcd),
+    (ETCD_35, migration::set_up_etcd),
     ("the doctor and the shadow", migration::run_doctor_and_shadow),
     ("replace the members, and go back", migration::migrate_and_roll_back),
     ("close the way back", migration::finalize_migration),
     ("a cluster for production", production::set_up),
     ("its backup process is killed", production::lose_the_backup_process),
+    ("restore the cluster for production", production::restore),
 ];
 
 /// The number of keys below `/kept/`, which every runbook must preserve.

@@ -1,5 +1,6 @@
 //! The page on production, on new machines that share a directory for the backup.
 
+use super::runbooks::restore_and_join;
 use crate::Result;
 use crate::machines::{MEMBERS, Machines, WORKSTATION, contains};
 use crate::reader::Reader;
@@ -41,4 +42,15 @@ pub(super) fn lose_the_backup_process(_: &mut Reader<'_>, machines: &Machines) -
     let restore = format!("restore-prefix {STORE} later --at {} --apply", revision.trim());
     machines.eventually(&format!("sudo sh -c '. ./admin.env; etcdutl backup {restore}'"))?;
     contains(&machines.admin("etcdctl get later --print-value-only")?, "value")
+}
+
+/// Restores members that heal themselves, from the shared store.
+pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    machines.admin("etcdctl del greeting")?;
+    for name in MEMBERS {
+        machines.run(name, "sudo systemctl stop etcd")?;
+    }
+    reader.follow("incidents/connect.md", "Before you begin")?;
+    restore_and_join(reader, machines, &format!("backup restore {STORE} --at 2"))?;
+    contains(&machines.admin("etcdctl get greeting --print-value-only")?, "hello")
 }

@@ -23,6 +23,12 @@ const JOIN: [&str; 3] =
     ["2. Prepare the machine", "3. Add it as a learner", "4. Promote the learner"];
 /// Expands to the name of the snapshot from before the data loss.
 const FIRST_SNAPSHOT: &str = "$(ls snapshot-*.db | head -n 1)";
+const RESTORE_ONE: &str = "2. Restore one member";
+/// What that step restores, as the page has it.
+const SNAPSHOT_SOURCE: &str = "snapshot restore restore.db";
+const ENABLE_AUTH: &str =
+    "etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable";
+const DISABLE_AUTH: &str = "etcdctl auth disable; etcdctl user delete root";
 const NO_SPACE: &str = "mvcc: database space exceeded";
 /// Defines the command `large`, which prints a value of 500 kB.
 const LARGE: &str = "large() { openssl rand -hex 250000; }";
@@ -134,9 +140,7 @@ pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) ->
 }
 
 pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    machines.admin(
-        "etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable",
-    )?;
+    machines.admin(ENABLE_AUTH)?;
     machines.crash("m2")?;
     machines.crash("m3")?;
     await_alert(machines, "EtcdNoQuorum")?;
@@ -149,7 +153,7 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(QUORUM, "Recover from quorum loss (no leader)")?;
     machines.eventually("etcdctl --user root:secret put /written alone")?;
-    machines.admin("etcdctl auth disable; etcdctl user delete root")?;
+    machines.admin(DISABLE_AUTH)?;
     for substitutions in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
         for step in JOIN {
             reader.follow_with(REPLACE, step, substitutions)?;
@@ -162,7 +166,9 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
     await_no_alert(machines, "EtcdNoQuorum|EtcdMemberDown|EtcdMemberCutOff")
 }
 
+/// Authentication is on in the snapshot, and so while the other members join.
 pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    machines.admin(ENABLE_AUTH)?;
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(BACKUP, "Save a snapshot")?;
     machines.admin("etcdctl del /kept/ --prefix; etcdctl put /later value")?;
@@ -180,49 +186,76 @@ pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
         ("restore.db", "restore.bd"),
         ("sudo systemctl --no-block start etcd", "exit 1\ntrue"),
     ];
-    reader.follow_with(RESTORE, "2. Restore and start each member", &mistyped)?;
-    reader.follow(RESTORE, "2. Restore and start each member")?;
-    reader.follow(RESTORE, "3. Check the result")?;
+    reader.follow_with(RESTORE, RESTORE_ONE, &mistyped)?;
+    restore_and_join(reader, machines, SNAPSHOT_SOURCE)?;
 
     check_cluster(machines)?;
     machines.admin(&format!(
         "etcdctl get /later -w json | jq -e '.kvs == null and .header.revision > {revision}'"
     ))?;
     machines.expect(&format!("etcdctl get /later --rev {revision}"), "has been compacted")?;
-    machines.eventually("grep -e --accept-cluster-id backup.log")?;
-    await_alert(machines, "EtcdBackupBehind")
+    machines.expect("etcdctl auth status", "Status: true")?;
+    machines.admin("etcdctl put /restored followed")?;
+    machines.eventually("grep followed <(etcdutl backup get backups /restored)")?;
+    machines.admin(DISABLE_AUTH).map(drop)
 }
 
-/// The point is that of the snapshot in [`restore`], so this restore needs the larger bump.
+/// Takes the steps of a restore after the first, with this `source` of the data, and checks that
+/// each member has kept its old data.
+pub(super) fn restore_and_join(
+    reader: &mut Reader<'_>,
+    machines: &Machines,
+    source: &str,
+) -> Result {
+    reader.follow_with(RESTORE, RESTORE_ONE, &[(SNAPSHOT_SOURCE, source)])?;
+    reader.follow(RESTORE, "3. Let the others join")?;
+    reader.follow(RESTORE, "4. Check the result")?;
+    for (name, old) in MEMBERS.into_iter().zip(["/set-aside-*", ".old-*", ".old-*"]) {
+        machines
+            .run(name, &format!("sudo sh -c 'ls /var/lib/etcd/cluster{old}/member/snap/db'"))?;
+    }
+    Ok(())
+}
+
+/// The point is that of the snapshot in [`restore`], which is so restored a second time.
 pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let status = format!("etcdutl snapshot status {FIRST_SNAPSHOT} -w json | jq .revision");
-    let point = format!("--at {}", machines.admin(&status)?.trim());
+    let source = format!("backup restore backups --at {}", machines.admin(&status)?.trim());
     let last_revision = machines.admin("etcdctl put /later value -w json | jq .header.revision")?;
-    machines.admin(
-        "tar -cf backups.tar backups; for n in 1 2 3; do scp backups.tar 10.0.0.$n:; done",
-    )?;
+    machines.admin("tar -cf backups.tar backups; scp backups.tar 10.0.0.1:")?;
+    machines.run("m1", "tar -xf backups.tar")?;
     for name in MEMBERS {
-        machines.run(name, "sudo systemctl stop etcd; tar -xf backups.tar")?;
+        machines.run(name, "sudo systemctl stop etcd")?;
     }
 
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(RESTORE, "If the cluster has lost its data")?;
-    let mut restore = |names: &str, point: &str| {
-        let flags = format!("{point} --bump-revision 2000000000");
-        let substitutions = [("# on m1", names), ("--at 14:29", flags.as_str())];
-        reader.follow_with(RESTORE, "Restore each member", &substitutions)
-    };
-    let printed = restore("# on m1", &point)?;
-    let flags = printed.lines().find(|line| line.starts_with("--timeline"));
-    restore("# on m2, m3", flags.ok_or("the restore has printed no flags")?)?;
-    for name in MEMBERS {
-        machines.run(name, "sudo systemctl --no-block start etcd")?;
-    }
-    reader.follow(RESTORE, "3. Check the result")?;
+    restore_and_join(reader, machines, &source)?;
 
     check_cluster(machines)?;
     let is_restored = format!(".kvs == null and .header.revision > {}", last_revision.trim());
     machines.admin(&format!("etcdctl get /later -w json | jq -e '{is_restored}'")).map(drop)
+}
+
+/// The settings for joining stay from the restores before, and must not disturb this one.
+pub(super) fn restore_all(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    let last_revision = machines.admin("etcdctl put /later value -w json | jq .header.revision")?;
+    machines
+        .admin(&format!("for n in 1 2 3; do scp {FIRST_SNAPSHOT} 10.0.0.$n:restore.db; done"))?;
+    for name in MEMBERS {
+        machines.run(name, "sudo systemctl stop etcd")?;
+    }
+
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
+    let voters = "m1=https://10.0.0.1:2380,m2=https://10.0.0.2:2380,m3=https://10.0.0.3:2380";
+    let alone = "$ETCD_NAME=$ETCD_INITIAL_ADVERTISE_PEER_URLS";
+    reader.follow_with(RESTORE, RESTORE_ONE, &[("# on m1", "# on m1, m2, m3"), (alone, voters)])?;
+    reader.follow(RESTORE, "4. Check the result")?;
+
+    check_cluster(machines)?;
+    let is_restored = format!(".kvs == null and .header.revision > {}", last_revision.trim());
+    machines.admin(&format!("etcdctl get /later -w json | jq -e '{is_restored}'"))?;
+    machines.admin(DISABLE_AUTH).map(drop)
 }
 
 pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Result {

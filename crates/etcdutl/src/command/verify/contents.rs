@@ -23,7 +23,7 @@ const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start with
 
 fn keep_database(Words { file, .. }: &Words) -> String {
     format!(
-        "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check: `etcdutl snapshot restore {file} --skip-hash-check --data-dir NEW-DIR`. Add the member's --name, --initial-cluster and --initial-advertise-peer-urls. If the restore cannot apply the log beside the file, restore a copy of the file, which lacks the writes that only the log has."
+        "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check: `etcdutl snapshot restore {file} --skip-hash-check --data-dir NEW-DIR`. Add the member's --name, --initial-cluster and --initial-advertise-peer-urls. The restore applies what is readable of the log beside the file, and says what it leaves out."
     )
 }
 
