@@ -31,11 +31,15 @@ overwrite "$(db 1)" latest broken
 fails etcdutl backup repair 'the store' --data-dir "$(data 1)"
 expect 'Timeline 1' follow 'backup list'
 
-# The cluster begins anew, and the follower's retention keeps the first timeline.
+# The cluster begins anew. The follower waits for its flag, and its retention keeps the first timeline.
 rm -r "$(data 1)"
 found 1
 : >log9
-launch 9 etcdutl backup follow 'the store' --keep 1s --flush-interval 1s
+launch 9 etcdutl backup follow 'the store'
+eventually grep -q 'the backup has stopped' log9
+stop 9
+accept=$(grep -o -m 1 -- '--accept-cluster-id [0-9a-f]*' log9)
+launch 9 etcdutl backup follow 'the store' --keep 1s --flush-interval 1s "${accept/ /=}"
 eventually grep -q 'stored a base' log9
 eventually grep -q 'retention keeps the earlier timelines' log9
 stop 9

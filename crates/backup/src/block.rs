@@ -5,6 +5,7 @@ use std::io::Read;
 use bytes::Bytes;
 use prost::Message;
 
+use crate::witness::Witness;
 use crate::{Encryption, Error, Result};
 
 /// The zstd compression level. Higher levels gain little on Kubernetes objects, and would not keep
@@ -27,6 +28,9 @@ pub(crate) struct Block {
     /// In a segment, the last revision of this block.
     #[prost(int64, tag = "4")]
     pub(crate) last_revision: i64,
+    /// In an encrypted segment, the witnesses of some puts of this block.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) witnesses: Vec<Witness>,
 }
 
 impl Block {
@@ -40,7 +44,7 @@ impl Block {
             body: body.into(),
             uncompressed_bytes,
             recipients: encryption.labels(),
-            last_revision: 0,
+            ..Self::default()
         })
     }
 

@@ -79,6 +79,11 @@ impl Discontinuity {
             | Self::Lost(_) => false,
         }
     }
+
+    /// Whether the timeline must end even if the cluster still has its last revision and the next.
+    pub(crate) fn ends_timeline_anyway(&self) -> bool {
+        !self.is_fork() && !matches!(self, Self::Compacted { .. })
+    }
 }
 
 /// The reason that the head of a new timeline stores. The first timeline has no `cause`.

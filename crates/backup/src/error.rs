@@ -56,8 +56,7 @@ pub enum Error {
     /// The cluster does not continue the timeline.
     #[error(transparent)]
     Discontinuity(#[from] Discontinuity),
-    /// The endpoints belong to a different cluster from the one in the store. The message says what
-    /// to do.
+    /// The endpoints belong to a different cluster from the one in the store, so the backup waits.
     #[error("{0}")]
     OtherCluster(String),
     /// Another backup process owns the store, so this one must wait as a spare.

@@ -7,12 +7,14 @@
 //! segments, [`base_scheduler`] takes snapshots, and [`hash_check`] compares the members' hashes. A
 //! large base snapshot therefore does not block revisions. Pruning and merging ([`maintenance`]),
 //! the HTTP endpoints ([`http_server`]) and the [`transfer`] of a base outlive sessions.
+//! If no member continues the timeline, the [`succession`] chooses the cluster of the next one.
 //!
 //! Several processes may share a store, and the [`election`] makes one its owner. The session of
 //! any other begins as a [`spare`]. A *term* lasts until a process learns that another owns the
 //! store. It then forgets all that it knew of the store, and drops its unfinished work. Only the
-//! HTTP endpoints and the [`report`] to the members outlive terms.
+//! HTTP endpoints, the [`sightings`] and the [`report`] to the members outlive terms.
 
+mod ancestry;
 mod base_scheduler;
 mod clock;
 mod election;
@@ -26,11 +28,13 @@ mod members;
 mod recorder;
 mod report;
 mod revision_stream;
+mod sightings;
 mod snapshot;
 mod snapshot_check;
 mod spare;
 mod start;
 mod status;
+mod succession;
 mod transfer;
 mod writer;
 
@@ -54,6 +58,7 @@ use election::Election;
 use hash_check::HashChecker;
 pub use members::Endpoint;
 use recorder::Recorder;
+use sightings::Sightings;
 use start::{SessionHistory, SessionStart};
 use status::Status;
 use writer::Writer;
@@ -63,7 +68,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The read timeout for a stream on which data is expected.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often the cluster ID mismatch is logged.
+/// How often a backup that waits logs the reason.
 const MISMATCH_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Options for continuous backup.
@@ -71,8 +76,8 @@ const MISMATCH_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub struct FollowOptions {
     /// The members, in the order of preference.
     pub endpoints: Vec<Endpoint>,
-    /// The ID of a cluster that may replace the one recorded in the store.
-    pub accepted_cluster: Option<u64>,
+    /// The IDs of clusters that may replace the one in the store, whatever their data.
+    pub accepted_clusters: Vec<u64>,
     /// The timeout that the clients of the endpoints have for a short request.
     pub command_timeout: Duration,
     /// How long revisions wait in memory before they are written.
@@ -103,14 +108,15 @@ struct Context<'a> {
     writer: &'a Writer<'a>,
     status: &'a Status,
     election: &'a Election,
+    sightings: &'a Sightings,
 }
 
 /// Follows a cluster until `stop` completes, and then writes the revisions that are still in
 /// memory. While another process does that with the same store, it waits as a spare.
 ///
 /// # Errors
-/// If the store is unusable at startup or shutdown, or the cluster denies access or does not match
-/// the store at startup. Other failures are logged and retried.
+/// If the store is unusable at startup or shutdown, or the cluster denies access. Other failures
+/// are logged and retried.
 pub async fn follow(
     store: &Store,
     options: &FollowOptions,
@@ -120,11 +126,12 @@ pub async fn follow(
     local_db::scratch_file(&options.work_dir)?;
     let status = Arc::new(Status::new(options));
     let _http_server = http_server::serve(&options.metrics_addresses, &status).await?;
+    let sightings = &Sightings::default();
     let stop = stop.shared();
     let stop_timeout = stop.clone().then(|()| sleep(STOP_TIMEOUT));
     tokio::select! {
-        result = Box::pin(run_terms(store, options, &status, stop)) => result,
-        never = Box::pin(report::run(store, options, &status)) => match never {},
+        result = Box::pin(run_terms(store, options, &status, sightings, stop)) => result,
+        never = Box::pin(report::run(store, options, &status, sightings)) => match never {},
         () = stop_timeout => Err(Error::Rejected(
             "the store did not accept the last revisions. The next start reads them again".to_owned(),
         )),
@@ -150,12 +157,13 @@ async fn run_terms(
     store: &Store,
     options: &FollowOptions,
     status: &Status,
+    sightings: &Sightings,
     stop: impl Future<Output = ()> + Clone,
 ) -> Result {
     let election = &Election::new(options.flush_interval);
     loop {
         let writer = &Writer::new(store, status, &election.identity, options.retention);
-        let context = Context { options, writer, status, election };
+        let context = Context { options, writer, status, election, sightings };
         let result = tokio::select! {
             result = Box::pin(run_sessions(context, stop.clone())) => result,
             never = Box::pin(maintenance::run(context)) => match never {},
@@ -202,7 +210,6 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
         let error = match start {
             Ok(start) => {
                 history.discontinuity = None;
-                mismatch_throttle.reset();
                 context.election.join();
                 match Box::pin(run_session(
                     context,
@@ -223,6 +230,10 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             return Err(error);
         }
         context.status.record_interruption(&error);
+        if !matches!(error, Error::OtherCluster(_)) {
+            history.findings.take();
+            mismatch_throttle.reset();
+        }
         match error {
             Error::Discontinuity(cause) => {
                 // An earlier fork takes precedence over any later cause.
@@ -231,9 +242,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
                 }
             }
             error if is_fatal(&error) => return Err(error),
-            Error::Store { .. } | Error::OtherCluster(_) | Error::File(_)
-                if !context.election.has_joined() =>
-            {
+            Error::Store { .. } | Error::File(_) if !context.election.has_joined() => {
                 return Err(error);
             }
             Error::OtherCluster(_) => {
@@ -338,6 +347,10 @@ fn is_fatal(error: &Error) -> bool {
         }
         _ => false,
     }
+}
+
+fn other_cluster() -> Error {
+    client::Error::Unexpected("an answer of another cluster").into()
 }
 
 fn stalled() -> Error {

@@ -10,6 +10,7 @@ use prost::Message;
 use crate::Nanos;
 use crate::block::Block;
 use crate::idle::WriterInfo;
+use crate::witness::Witness;
 
 /// The lengths of the two parts of a [`fingerprint`].
 pub(crate) const DIGEST_BYTES: usize = 32;
@@ -78,6 +79,9 @@ pub struct BaseSnapshot {
     /// The storage version of the database; empty for etcd before 3.6, and in old stores.
     #[prost(string, tag = "23")]
     pub(crate) storage_version: String,
+    /// The witnesses of some live keys; empty in old stores.
+    #[prost(message, repeated, tag = "24")]
+    pub(crate) witnesses: Vec<Witness>,
 }
 
 impl BaseSnapshot {
@@ -175,6 +179,9 @@ pub(crate) struct Head {
     pub(crate) recorded_bytes: u64,
     #[prost(message, required, tag = "25")]
     pub(crate) maintenance: MaintenanceState,
+    /// See [`Timeline::is_restored`](crate::Timeline::is_restored).
+    #[prost(bool, tag = "26")]
+    pub(crate) is_restored: bool,
 }
 
 /// The maintenance state: where the next backup process resumes pruning and merging.

@@ -46,6 +46,7 @@ mod time;
 mod timeline;
 mod verification;
 mod verify;
+mod witness;
 
 pub use catalog::Catalog;
 pub use discontinuity::Discontinuity;

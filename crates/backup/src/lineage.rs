@@ -19,8 +19,21 @@ impl Timeline {
     pub(crate) fn diverges_from_next(&self, next: &Self) -> bool {
         let is_unknown = next.head.is_none() || next.id.number.abs_diff(self.id.number) != 1;
         let recorded = next.head.as_ref().and_then(|head| head.is_fork);
-        let is_fork = recorded.unwrap_or_else(|| is_reason_a_fork(next.reason()));
+        let is_fork = recorded.unwrap_or_else(|| is_reason_a_fork(next.reason()))
+            || next.id.cluster != self.id.cluster;
         !self.is_fully_pruned() && (is_unknown || is_fork || next.start() < self.end().revision)
+    }
+
+    /// Whether the cluster was last replaced by one that was shown to have data of the store. It
+    /// was then restored on purpose, and has not just lost its data.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.head.as_ref().is_some_and(|head| head.is_restored)
+    }
+
+    /// Whether the head records an index offset, and the cluster's shows no restore since.
+    pub(crate) fn has_same_raft_log(&self, index_offset: i64) -> bool {
+        let is_recorded = self.head.as_ref().is_some_and(|head| head.index_offset.is_some());
+        is_recorded && !self.has_new_raft_log(index_offset)
     }
 
     /// Whether the cluster has begun a new Raft log since this timeline followed it. `index_offset`
@@ -34,10 +47,17 @@ impl Timeline {
 }
 
 impl Catalog {
-    /// The timelines whose history the next one does not continue, oldest first.
-    pub fn diverged_timelines(&self) -> impl Iterator<Item = &Timeline> {
-        let pairs = self.timelines.iter().zip(self.timelines.iter().skip(1));
-        pairs.filter(|(earlier, next)| earlier.diverges_from_next(next)).map(|(earlier, _)| earlier)
+    /// The timelines before the one with this number after which the cluster may have lost its
+    /// data, oldest first. A later restore from the store settles that question.
+    pub fn diverged_before(&self, number: u64) -> impl Iterator<Item = &Timeline> {
+        let timelines =
+            &self.timelines[..self.timelines.partition_point(|it| it.id.number <= number)];
+        let timelines =
+            &timelines[timelines.iter().rposition(Timeline::is_restored).unwrap_or(0)..];
+        timelines
+            .windows(2)
+            .filter(|pair| pair[0].diverges_from_next(&pair[1]))
+            .map(|pair| &pair[0])
     }
 }
 

@@ -25,7 +25,12 @@ pub(crate) struct KeyRecord<'a> {
     pub(crate) value: &'a [u8],
 }
 
-impl KeyRecord<'_> {
+impl<'a> KeyRecord<'a> {
+    pub(crate) fn parse(key: &'a [u8], value: &'a [u8]) -> Result<Self> {
+        let (rev, is_delete) = Rev::from_key(key).ok_or_else(|| invalid("a malformed revision"))?;
+        Ok(Self { rev, is_delete, key, value })
+    }
+
     /// Decodes the record. Its key and value stay in the map. `None` for the empty record that
     /// `--bump-revision` leaves.
     pub(crate) fn change(&self, database: &ReadTx) -> Result<Option<Change>> {
@@ -81,9 +86,7 @@ pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(KeyRecord<'_>) -> Re
         database.cursor(Bucket::Key.name())?.ok_or_else(|| invalid("no bucket of keys"))?;
     let mut count_bytes_read = page_releaser(database);
     while let Some(record) = cursor.next()? {
-        let (rev, is_delete) =
-            Rev::from_key(record.key).ok_or_else(|| invalid("a malformed revision"))?;
-        visit(KeyRecord { rev, is_delete, key: record.key, value: record.value })?;
+        visit(KeyRecord::parse(record.key, record.value)?)?;
         count_bytes_read(record.key.len() + record.value.len());
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Applies a retention policy to a store.
 //!
-//! The *anchor* of a cluster is its newest trusted base snapshot from before the retention window.
+//! The *anchor* of a history is its newest trusted base snapshot from before the retention window.
 //! Only objects from before the anchor are removed. No kept point depends on them and the backup
 //! process writes only after it, so a prune may be interrupted, and may run concurrently with the
 //! backup process. Of two prunes, neither removes the newer one's anchor.
@@ -88,25 +88,19 @@ pub async fn prune(
         let timelines = Catalog::load_all(store, None).await?;
         let now = trusted_time(&timelines, now);
         let mut plans = PrunePlans::default();
-        let mut diverged = Vec::new();
-        for cluster in BTreeSet::from_iter(timelines.iter().map(|timeline| timeline.id.cluster)) {
-            let cluster_timelines = Vec::from_iter(
-                timelines.iter().filter(|candidate| candidate.id.cluster == cluster),
-            );
-            let abandoned =
-                cluster_timelines.windows(2).filter(|pair| pair[0].diverges_from_next(pair[1]));
-            diverged.extend(abandoned.map(|pair| DivergedTimeline {
-                number: pair[0].id.number,
-                last_revision: pair[0].end().revision,
-            }));
-            let is_protected = |timeline: &&Timeline| {
-                let number = timeline.id.number;
-                !dropped_timelines.contains(&number)
-                    && diverged.iter().any(|other| other.number == number)
-            };
-            for history in cluster_timelines.split_inclusive(is_protected) {
-                plans.add_history(history, retention, now).await?;
-            }
+        let timelines = Vec::from_iter(&timelines);
+        let abandoned = timelines.windows(2).filter(|pair| pair[0].diverges_from_next(pair[1]));
+        let mut diverged = Vec::from_iter(abandoned.map(|pair| DivergedTimeline {
+            number: pair[0].id.number,
+            last_revision: pair[0].end().revision,
+        }));
+        let is_protected = |timeline: &&Timeline| {
+            let number = timeline.id.number;
+            !dropped_timelines.contains(&number)
+                && diverged.iter().any(|other| other.number == number)
+        };
+        for history in timelines.split_inclusive(is_protected) {
+            plans.add_history(history, retention, now).await?;
         }
         let is_unknown =
             |number: &&u64| diverged.iter().all(|timeline| timeline.number != **number);

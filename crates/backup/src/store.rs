@@ -146,10 +146,14 @@ impl Store {
         match ObjectName::of_path(name) {
             Some(ObjectName::Part(..)) => object.blocks.push(self.pack_bytes(message).await?),
             Some(ObjectName::Segment(segment_range)) => {
-                let last = parse::<Segment>(name, message.clone())?.revisions.pop();
-                object.fingerprint =
-                    self.encryption.mask(&fingerprint(&last.unwrap_or_default().changes));
-                let block = self.pack_bytes(message).await?;
+                let mut segment = parse::<Segment>(name, message.clone())?;
+                let mut block = self.pack_bytes(message).await?;
+                if !block.recipients.is_empty() {
+                    let mask = |witness| self.encryption.mask_witness(witness);
+                    block.witnesses = segment.witnesses().map(mask).collect();
+                }
+                let last = segment.revisions.pop().unwrap_or_default();
+                object.fingerprint = self.encryption.mask(&fingerprint(&last.changes));
                 object.blocks.push(Block { last_revision: segment_range.last.revision, ..block });
             }
             _ => object.message = message,

@@ -22,6 +22,9 @@ pub(crate) struct Verification {
     pub(crate) time: Nanos,
     #[prost(bool, tag = "2")]
     pub(crate) has_passed: bool,
+    /// The number of the newest timeline that it has seen; 0 in old stores.
+    #[prost(uint64, tag = "3")]
+    pub(crate) timeline: u64,
 }
 
 impl VerificationKind {
@@ -38,12 +41,12 @@ impl VerificationKind {
         format!("verification-{}", self.name())
     }
 
-    /// Records that a verification of this kind has just ended.
+    /// Records that a verification of this kind has just ended, with `timeline` as the newest.
     ///
     /// # Errors
     /// If the store rejects the write.
-    pub async fn record(self, store: &Store, has_passed: bool) -> Result {
-        store.put(&self.path(), &Verification { time: now(), has_passed }).await
+    pub async fn record(self, store: &Store, timeline: u64, has_passed: bool) -> Result {
+        store.put(&self.path(), &Verification { time: now(), has_passed, timeline }).await
     }
 
     /// The last verification of this kind, if the store knows of one.

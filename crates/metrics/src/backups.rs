@@ -7,13 +7,16 @@ use serde::{Deserialize, Serialize};
 /// The state of a backup store. It is the body of a POST to `/debug/backup`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupReport {
-    /// The ID of the cluster that the store belongs to, in hexadecimal.
+    /// The ID of the cluster that the report is meant for, in hexadecimal.
     pub cluster_id: String,
     /// The path or the URL of the store.
     pub store: String,
     /// Whether the sender is a spare, which does not notice a lost object.
     pub is_spare: bool,
-    /// Whether the store has a base snapshot from which its last revision can be restored.
+    /// Whether the sender leaves this cluster unrecorded, as it follows another or is in doubt.
+    #[serde(default)]
+    pub is_waiting: bool,
+    /// Whether the store has a base snapshot of this cluster that restores its last revision.
     pub is_restorable: bool,
     /// The time since the store was last known to have every revision.
     pub age_seconds: u64,
@@ -21,7 +24,7 @@ pub struct BackupReport {
     pub age_max_seconds: u64,
     /// Why the sender's `/health` fails.
     pub problem: Option<String>,
-    /// The outcome of the last verifications.
+    /// The outcome of the last verifications of the present timeline.
     pub verification: VerificationState,
     /// The time since the last verification. Without one, it counts from the store's first use.
     pub unverified_seconds: u64,

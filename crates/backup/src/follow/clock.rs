@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::members::{self, Probe};
 use super::status::Failure;
-use super::{Context, is_fatal};
+use super::{Context, is_fatal, other_cluster};
 use crate::time::between;
 use crate::{Discontinuity, Error, Nanos, RestorePoint, Result, now};
 
@@ -84,7 +84,7 @@ impl Clock {
                     if was_responsive {
                         warn!(%error, "the member does not answer; times will be imprecise");
                     }
-                    match Box::pin(members::probe_endpoints(options, &[cluster])).await {
+                    match Box::pin(members::probe_endpoints(options, cluster)).await {
                         Ok(members) => {
                             let observations = members.iter().map(|member| member.probe.observed);
                             let slowest = observations
@@ -95,13 +95,13 @@ impl Clock {
                             let limit = slowest.unwrap_or_default() + RETRY_GRACE;
                             Probe::send(&client.with_timeout(limit)).await?
                         }
-                        Err(error @ Error::OtherCluster(_)) => return Err(error),
+                        Err(Error::OtherCluster(_)) => return Err(other_cluster()),
                         Err(_) => continue,
                     }
                 }
             };
             if probe.cluster != cluster {
-                return Err(client::Error::Unexpected("an answer of another cluster").into());
+                return Err(other_cluster());
             }
             let earlier = self.newest.replace(probe);
             probe.check_follows(earlier)?;

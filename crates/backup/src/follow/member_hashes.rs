@@ -48,7 +48,7 @@ impl HashPoll {
         let mut wait_for = WaitFor::Majority;
         loop {
             let mut members =
-                Box::pin(members::probe_endpoints_until(options, &[cluster], wait_for)).await?;
+                Box::pin(members::probe_endpoints_until(options, cluster, wait_for)).await?;
             let is_complete = wait_for == WaitFor::All || members.len() == options.endpoints.len();
             let voters = members::discover(options, &mut members).await;
             let member_hashes =

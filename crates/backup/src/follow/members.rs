@@ -4,7 +4,6 @@
 //! hung, lagging or a learner. So the backup process gives each endpoint a client of its own, and
 //! uses only those that can serve a linearizable read.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -89,15 +88,20 @@ impl Member {
             ..=index_offset(status.raft_index, self.probe);
         Ok(MemberStatus { offset_bounds, storage_version: status.storage_version })
     }
+
+    /// How many entries of the cluster's Raft log have made no revision, at least: one for its
+    /// first leader, one to add each member, and one with which each has published its URLs.
+    pub(super) async fn entries_without_revision(&self) -> Result<i64> {
+        let members = Box::pin(self.client.member_list_serializable()).await?.members;
+        let entries = members.iter().map(|member| 1 + i64::from(!member.client_urls.is_empty()));
+        Ok(1 + entries.sum::<i64>())
+    }
 }
 
-/// Connects to the members of the first of `clusters` that responds, or of any cluster if that list
-/// is empty. The result is in the order of the endpoints, and not empty.
-pub(super) async fn probe_endpoints(
-    options: &FollowOptions,
-    clusters: &[u64],
-) -> Result<Vec<Member>> {
-    probe_endpoints_until(options, clusters, WaitFor::Majority).await
+/// Connects to the members of a cluster. The result is in the order of the endpoints, and not
+/// empty.
+pub(super) async fn probe_endpoints(options: &FollowOptions, cluster: u64) -> Result<Vec<Member>> {
+    probe_endpoints_until(options, cluster, WaitFor::Majority).await
 }
 
 /// Which endpoints to wait for. One that is down takes its whole timeout.
@@ -110,7 +114,21 @@ pub(super) enum WaitFor {
 /// Like [`probe_endpoints`], but the caller chooses which endpoints to wait for.
 pub(super) async fn probe_endpoints_until(
     options: &FollowOptions,
-    clusters: &[u64],
+    cluster: u64,
+    wait_for: WaitFor,
+) -> Result<Vec<Member>> {
+    let mut members = probe_any(options, Some(cluster), wait_for).await?;
+    members.retain(|member| member.probe.cluster == cluster);
+    if members.is_empty() {
+        return Err(Error::OtherCluster(format!("no endpoint serves cluster {cluster:x}")));
+    }
+    Ok(members)
+}
+
+/// Like [`probe_endpoints_until`], but keeps the members of other clusters than `expected`.
+pub(super) async fn probe_any(
+    options: &FollowOptions,
+    expected: Option<u64>,
     wait_for: WaitFor,
 ) -> Result<Vec<Member>> {
     let started_at = Instant::now();
@@ -135,7 +153,7 @@ pub(super) async fn probe_endpoints_until(
             None => break,
         }
         let is_expected_cluster =
-            |member: &Member| clusters.first().is_none_or(|id| *id == member.probe.cluster);
+            |member: &Member| expected.is_none_or(|id| id == member.probe.cluster);
         let matching = responses.iter().filter(|(_, member)| is_expected_cluster(member)).count();
         let has_majority = 2 * matching > options.endpoints.len();
         if has_majority && wait_for == WaitFor::Majority {
@@ -143,34 +161,11 @@ pub(super) async fn probe_endpoints_until(
         }
     }
     responses.sort_by_key(|(index, _)| *index);
-    let mut members = Vec::from_iter(responses.into_iter().map(|(_, member)| member));
-    let Some(first) = members.first() else {
+    if responses.is_empty() {
         let error = errors.into_iter().max_by_key(is_fatal);
         return Err(error.unwrap_or(client::Error::NoEndpoints.into()));
-    };
-    let cluster_ids = BTreeSet::from_iter(members.iter().map(|member| member.probe.cluster));
-    let cluster = match (clusters.iter().find(|id| cluster_ids.contains(id)), clusters.first()) {
-        (Some(cluster), _) => *cluster,
-        (None, Some(expected)) => return Err(cluster_mismatch_error(first, *expected)),
-        (None, None) if cluster_ids.len() == 1 => first.probe.cluster,
-        (None, None) => {
-            return Err(Error::OtherCluster(format!(
-                "the endpoints belong to the clusters {cluster_ids:x?}. A store holds the backup of one, so correct --endpoints"
-            )));
-        }
-    };
-    members.retain(|member| member.probe.cluster == cluster);
-    Ok(members)
-}
-
-fn cluster_mismatch_error(member: &Member, expected: u64) -> Error {
-    let endpoint = &member.endpoint.name;
-    let actual = member.probe.cluster;
-    Error::OtherCluster(format!(
-        "the store holds the backup of cluster {expected:x}, but {endpoint} belongs to cluster {actual:x}. Correct \
-         --endpoints, or give that cluster its own store. If the cluster was restored or replaced, start the follower \
-         with --accept-cluster-id {actual:x}"
-    ))
+    }
+    Ok(responses.into_iter().map(|(_, member)| member).collect())
 }
 
 /// Discovers members behind load balancers by opening additional connections. Returns the number of

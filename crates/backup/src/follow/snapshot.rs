@@ -17,6 +17,7 @@ use super::{STALL_TIMEOUT, stalled};
 use crate::format::fingerprint;
 use crate::local_db::invalid;
 use crate::progress::Progress;
+use crate::witness::{KeySample, Witness};
 use crate::{BaseSnapshot, RestorePoint, Result, local_db, now};
 
 /// Returns a verified database and its metadata. `member` has only one endpoint.
@@ -33,7 +34,7 @@ pub(super) async fn fetch(
     let first_seen_at = now();
     let bytes = snapshot.total_bytes;
     receive(snapshot, &file).await?;
-    let LastRevision { revision, fingerprint } = on_thread(&file, inspect).await?;
+    let Contents { revision, fingerprint, witnesses } = on_thread(&file, inspect).await?;
     if probe.cluster != cluster || revision < probe.observed.revision {
         return Err(invalid("it is outdated, or from another cluster"));
     }
@@ -48,6 +49,7 @@ pub(super) async fn fetch(
             restore_point: point,
             bytes,
             fingerprint,
+            witnesses,
             auth_revision,
             auth_enabled,
             storage_version,
@@ -86,25 +88,32 @@ async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
     }
 }
 
-struct LastRevision {
+pub(super) struct Contents {
     revision: i64,
+    /// The fingerprint of that revision.
     fingerprint: Vec<u8>,
+    pub(super) witnesses: Vec<Witness>,
 }
 
-/// Checks all pages and records. Returns the database's revision, and the fingerprint of that
-/// revision.
-fn inspect(file: &File) -> Result<LastRevision> {
+/// Checks all pages and records.
+pub(super) fn inspect(file: &File) -> Result<Contents> {
     let database = local_db::open_checked(file)?;
     let stored = mvcc::stored_revision(&backend::Reader::of_file(database.clone()));
     // A cluster without any write is at revision 1.
     let revision = stored.map_err(invalid)?.max(1);
     let mut changes = Vec::new();
+    let mut sample = KeySample::default();
     local_db::scan(&database, |record| {
-        let change = record.change(&database)?;
+        let Some(change) = record.change(&database)? else { return Ok(()) };
+        sample.add(record.rev, &change);
         if record.rev.main == revision {
-            changes.extend(change);
+            changes.push(change);
         }
         Ok(())
     })?;
-    Ok(LastRevision { revision, fingerprint: fingerprint(&changes) })
+    Ok(Contents {
+        revision,
+        fingerprint: fingerprint(&changes),
+        witnesses: sample.into_witnesses(),
+    })
 }

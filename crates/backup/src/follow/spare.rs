@@ -24,7 +24,7 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// Returns when this process owns the store. `session` then begins at the end of the timeline.
 pub(super) async fn wait_and_take_over(
-    context @ Context { options, writer, status, election }: Context<'_>,
+    context @ Context { options, writer, status, election, .. }: Context<'_>,
     session: &mut SessionStart,
     clock: &Clock,
     history: &SessionHistory,
@@ -98,11 +98,7 @@ async fn take_over(
     history: &SessionHistory,
 ) -> Result {
     let probe = Probe::send(&session.member.client).await?;
-    probe.check_follows(Probe {
-        cluster: timeline.id.cluster,
-        observed: timeline.end(),
-        ..probe
-    })?;
+    timeline.check_precedes(probe)?;
     let (head, fingerprint) =
         start::recover_head(writer.store, &timeline, session.is_same_raft_log).await?;
     let end = head.restore_point.revision;

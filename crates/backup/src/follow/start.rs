@@ -1,20 +1,25 @@
 //! Starts a session: continues the newest timeline if the cluster still has its last revision, or
-//! begins another.
+//! begins another if the [`succession`] allows it.
 //!
 //! A process is read-only until its preflight checks pass. It then claims the store, unless the
 //! owner is at work, in which case the session is that of a spare.
 
 use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use platform::{Disk, OsDisk};
 use tokio::time::{Instant, timeout};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
-use super::members::{self, Member, MemberStatus, Probe};
+use super::members::{self, Member, MemberStatus, Probe, WaitFor};
 use super::revision_stream::RevisionStream;
-use super::{Context, FollowOptions, STALL_TIMEOUT, election, is_fatal, member_hashes, stalled};
+use super::succession::{self, Finding, Relation, Succession};
+use super::{
+    Context, FollowOptions, STALL_TIMEOUT, election, is_fatal, member_hashes, other_cluster,
+    stalled,
+};
 use crate::discontinuity::write_reason;
 use crate::encryption::check_recipients;
 use crate::format::{Head, MaintenanceState};
@@ -33,8 +38,10 @@ const ROUTES_MAX: usize = 64;
 /// State carried from one session to the next.
 #[derive(Default)]
 pub(super) struct SessionHistory {
-    /// Why the next session must start a new timeline.
+    /// Why the last session has ended or could not continue the timeline.
     pub(super) discontinuity: Option<Discontinuity>,
+    /// While the backup waits, what the snapshots of members have shown, by cluster and member.
+    pub(super) findings: RefCell<BTreeMap<(u64, u64), Finding>>,
     /// Why later points need another base.
     pub(super) new_snapshot_reason: Cell<Option<&'static str>>,
     /// Whether a base is in progress, or the pause after it. The head is then written at each
@@ -121,24 +128,28 @@ pub(super) struct SessionStart {
 }
 
 impl SessionStart {
-    /// Begins a new timeline if there is no `newest_timeline`, or if `history` gives a reason for
-    /// it.
+    /// Begins a new timeline if there is no `newest_timeline`, or if no member continues it.
     pub(super) async fn new(
         context: Context<'_>,
         newest_timeline: Option<TimelineId>,
         history: &SessionHistory,
     ) -> Result<Self> {
         let Context { options, writer, election, .. } = context;
-        let clusters =
-            newest_timeline.map(|id| id.cluster).into_iter().chain(options.accepted_cluster);
-        let mut members = members::probe_endpoints(options, &Vec::from_iter(clusters)).await?;
-        members::discover(options, &mut members).await;
-        let mismatched_members = member_hashes::mismatched_members(context, &members).await;
+        let mut members =
+            find_members(context, newest_timeline.map(|id| id.cluster), history).await?;
         let previous = match newest_timeline {
             Some(id) => Some(Timeline::load_recent(writer.store, id).await?),
             None => None,
         };
         let has_other_writer = has_other_writer(context, previous.as_ref(), &members).await;
+        let mut succession = None;
+        if let Some(timeline) = &previous {
+            let decision =
+                succession::decide(context, timeline, &mut members, history, has_other_writer);
+            succession = Box::pin(decision).await?;
+        }
+        members::discover(options, &mut members).await;
+        let mismatched_members = member_hashes::mismatched_members(context, &members).await;
         if !writer.has_claimed_store() {
             check_takeover(context, previous.as_ref(), &members, has_other_writer).await?;
         }
@@ -147,7 +158,7 @@ impl SessionStart {
         // The previous owner may have written newer revisions since the first probe.
         let member = Member::connect(&source.endpoint).await?;
         if member.probe.cluster != source.probe.cluster {
-            return Err(client::Error::Unexpected("an answer of another cluster").into());
+            return Err(other_cluster());
         }
         // Behind a load balancer, the two connections may lead to different members.
         let member =
@@ -166,63 +177,31 @@ impl SessionStart {
         let MemberStatus { offset_bounds, storage_version } = member.status().await?;
         check_storage_version(&storage_version, previous.as_ref(), history);
         let connections = Connections { source, member, offset_bounds };
-        // Only the operator's flag replaces an owner that is at work, and only at startup.
-        let may_start_timeline = !has_other_writer
-            || (!election.has_joined()
-                && options.accepted_cluster == Some(connections.member.probe.cluster));
-        let start = match (previous, &history.discontinuity) {
+        match (previous, succession) {
             (Some(timeline), None) => {
-                Self::resume(context, connections, timeline, history, has_other_writer).await
+                let start =
+                    Self::resume(context, connections, timeline, history, has_other_writer).await;
+                let is_spare = has_other_writer && election.has_joined();
+                if is_spare { start.map_err(leave_to_owner) } else { start }
             }
-            (Some(_), Some(cause)) if !may_start_timeline => Err(cause.clone().into()),
-            (previous, _) => Self::start_timeline(context, connections, previous, history).await,
-        };
-        if may_start_timeline { start } else { start.map_err(leave_to_owner) }
+            (previous, succession) => {
+                Self::start_timeline(context, connections, previous, succession, history).await
+            }
+        }
     }
 
     /// `has_other_writer` says that another backup process seems to be writing to the timeline.
     async fn resume(
-        context @ Context { options, writer, election, .. }: Context<'_>,
+        context @ Context { writer, .. }: Context<'_>,
         Connections { source, member, offset_bounds }: Connections,
         timeline: Timeline,
         history: &SessionHistory,
         has_other_writer: bool,
     ) -> Result<Self> {
-        let id = timeline.id;
-        let probe = member.probe;
-        // Clusters with the same initial settings have the same ID, so only the history tells them
-        // apart.
-        let check_other_writer = |error| match error {
-            Error::Discontinuity(reason)
-                if has_other_writer
-                    && !election.has_joined()
-                    && options.accepted_cluster != Some(probe.cluster) =>
-            {
-                Error::OtherCluster(format!(
-                    "another follower seems to be at work on the store, and this cluster does not continue its backup: \
-                     {reason}. Correct --endpoints, or give this cluster its own store. If the cluster was restored or \
-                     replaced, start the follower with --accept-cluster-id {:x}",
-                    probe.cluster
-                ))
-            }
-            error => error,
-        };
-        probe
-            .check_follows(Probe { cluster: id.cluster, observed: timeline.end(), ..probe })
-            .map_err(check_other_writer)?;
-        let has_index_offset =
-            timeline.head.as_ref().is_some_and(|head| head.index_offset.is_some());
-        let is_same_raft_log = has_index_offset && !timeline.has_new_raft_log(*offset_bounds.end());
-        let (mut head, fingerprint) =
-            recover_head(writer.store, &timeline, is_same_raft_log).await?;
-        let last = LastRevision {
-            revision: head.restore_point.revision,
-            fingerprint: &fingerprint,
-            is_same_raft_log,
-        };
-        let revision_stream = open_stream_after(writer.store, source, last, history)
-            .await
-            .map_err(check_other_writer)?;
+        timeline.check_precedes(member.probe)?;
+        let is_same_raft_log = timeline.has_same_raft_log(*offset_bounds.end());
+        let (mut head, revision_stream) =
+            open_continuation(writer.store, &source, &timeline, is_same_raft_log, history).await?;
         head.index_offset = Some(*offset_bounds.start());
         if !writer.has_claimed_store() && !has_other_writer {
             claim_timeline(context, &timeline).await?;
@@ -234,22 +213,20 @@ impl SessionStart {
         context @ Context { writer, .. }: Context<'_>,
         Connections { source, member, offset_bounds }: Connections,
         previous: Option<Timeline>,
+        succession: Option<Succession>,
         history: &SessionHistory,
     ) -> Result<Self> {
         let number = previous.as_ref().map_or(1, |prev| prev.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
-        let has_new_raft_log =
-            previous.as_ref().is_some_and(|prev| prev.has_new_raft_log(*offset_bounds.end()));
-        let cause = match history.discontinuity.clone() {
-            Some(gap) if has_new_raft_log && !gap.is_fork() => {
-                Some(Discontinuity::RaftLogChanged(gap.into()))
-            }
-            cause => cause,
-        };
+        let cause = succession.as_ref().map(|succession| &succession.cause);
+        let relation = succession.as_ref().map_or(Relation::Gap, |succession| succession.relation);
         let head = Head {
             restore_point: member.probe.observed,
-            reason: write_reason(cause.as_ref()),
-            is_fork: Some(cause.is_some_and(|cause| cause.is_fork())),
+            reason: write_reason(cause),
+            is_fork: Some(relation != Relation::Gap),
+            is_restored: relation == Relation::Restore
+                || (relation == Relation::Gap
+                    && previous.as_ref().is_some_and(Timeline::is_restored)),
             index_offset: Some(*offset_bounds.start()),
             ..Head::default()
         };
@@ -258,7 +235,7 @@ impl SessionStart {
             fingerprint: &[],
             is_same_raft_log: true,
         };
-        let revision_stream = open_stream_after(writer.store, source, last, history).await?;
+        let revision_stream = open_stream_after(writer.store, &source, last, history).await?;
         if !writer.has_claimed_store() {
             let previous_owner = previous.as_ref().map(|timeline| {
                 timeline
@@ -286,6 +263,87 @@ impl SessionStart {
             is_same_raft_log: false,
         })
     }
+}
+
+/// The members with the ID of the followed cluster, or all members if the timeline may have ended.
+/// For a new store, they belong to one cluster.
+async fn find_members(
+    Context { options, sightings, .. }: Context<'_>,
+    followed: Option<u64>,
+    history: &SessionHistory,
+) -> Result<Vec<Member>> {
+    let mut members = members::probe_any(options, followed, WaitFor::Majority).await?;
+    for Member { endpoint, client, probe } in &members {
+        if let Err(error) = sightings.record(&endpoint.name, client, *probe).await {
+            debug!(%error, endpoint = endpoint.name, "cannot read the status of a member");
+        }
+    }
+    let is_wanted = |member: &Member| match followed {
+        Some(cluster) => member.probe.cluster == cluster || history.discontinuity.is_some(),
+        None => options.accepted_clusters.contains(&member.probe.cluster),
+    };
+    if members.iter().any(is_wanted) {
+        members.retain(is_wanted);
+    }
+    let clusters = BTreeSet::from_iter(members.iter().map(|member| member.probe.cluster));
+    if followed.is_none() && clusters.len() > 1 {
+        return Err(Error::Rejected(format!(
+            "the endpoints belong to the clusters {clusters:x?}. A store holds the backup of one, so correct --endpoints"
+        )));
+    }
+    Ok(members)
+}
+
+/// Why a member does not continue a timeline; `None` if it does.
+pub(super) async fn find_discontinuity(
+    Context { writer, .. }: Context<'_>,
+    member: &Member,
+    timeline: &Timeline,
+    history: &SessionHistory,
+) -> Result<Option<Discontinuity>> {
+    let index_offset = *member.status().await?.offset_bounds.end();
+    let check = async {
+        timeline.check_precedes(member.probe)?;
+        let is_same_raft_log = timeline.has_same_raft_log(index_offset);
+        let (head, mut revision_stream) =
+            open_continuation(writer.store, member, timeline, is_same_raft_log, history).await?;
+        if member.probe.observed.revision > head.restore_point.revision {
+            let next = timeout(history.read_timeout(), revision_stream.next()).await;
+            next.map_err(|_| history.record_stall())??;
+        }
+        Ok(())
+    };
+    match Box::pin(check).await {
+        Ok(()) => Ok(None),
+        Err(Error::Discontinuity(gap))
+            if !gap.is_fork() && timeline.has_new_raft_log(index_offset) =>
+        {
+            Ok(Some(Discontinuity::RaftLogChanged(gap.into())))
+        }
+        Err(Error::Discontinuity(cause)) => Ok(Some(cause)),
+        Err(error) => Err(error),
+    }
+}
+
+impl Timeline {
+    /// Fails unless a probe can follow the end of this timeline.
+    pub(super) fn check_precedes(&self, probe: Probe) -> Result {
+        probe.check_follows(Probe { cluster: self.id.cluster, observed: self.end(), ..probe })
+    }
+}
+
+/// Returns the end of a timeline, and the stream of the revisions after it.
+async fn open_continuation(
+    store: &Store,
+    source: &Member,
+    timeline: &Timeline,
+    is_same_raft_log: bool,
+    history: &SessionHistory,
+) -> Result<(Head, RevisionStream)> {
+    let (head, fingerprint) = recover_head(store, timeline, is_same_raft_log).await?;
+    let revision = head.restore_point.revision;
+    let last = LastRevision { revision, fingerprint: &fingerprint, is_same_raft_log };
+    Ok((head, open_stream_after(store, source, last, history).await?))
 }
 
 /// Whether another process owns the store, and is to keep it.
@@ -489,11 +547,12 @@ struct LastRevision<'a> {
 /// since a restored cluster may have the same ID and other changes.
 async fn open_stream_after(
     store: &Store,
-    source: Member,
+    source: &Member,
     last: LastRevision<'_>,
     history: &SessionHistory,
 ) -> Result<RevisionStream> {
-    let Member { client, probe: Probe { cluster, .. }, .. } = source;
+    let client = source.client.clone();
+    let cluster = source.probe.cluster;
     let LastRevision { revision, fingerprint, is_same_raft_log } = last;
     let open_stream = async {
         if !fingerprint.is_empty() {

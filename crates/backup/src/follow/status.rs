@@ -70,8 +70,20 @@ impl State {
         has_base && self.loss.is_none()
     }
 
+    /// The last verification of each kind, if it has seen the present timeline.
+    fn present_verifications(&self) -> [Option<Verification>; VerificationKind::ALL.len()] {
+        let Some(TimelineId { number, .. }) = self.timeline else { return self.verifications };
+        let base_time = self.base_snapshot.as_ref().map(|base| base.restore_point.first_seen_at);
+        let is_present = |last: &Verification| match last.timeline {
+            0 => number == 1 || base_time.is_some_and(|time| time < last.time),
+            verified => verified == number,
+        };
+        self.verifications.map(|last| last.filter(is_present))
+    }
+
     fn verification(&self) -> VerificationState {
-        let outcomes = self.verifications.iter().flatten().map(|last| last.has_passed);
+        let outcomes =
+            self.present_verifications().into_iter().flatten().map(|last| last.has_passed);
         match outcomes.min() {
             None => VerificationState::Never,
             Some(true) => VerificationState::Passed,
@@ -194,7 +206,7 @@ impl Status {
     }
 
     pub(super) fn is_verified(&self) -> bool {
-        self.state().verification() != VerificationState::Never
+        self.state().verifications.iter().any(Option::is_some)
     }
 
     pub(super) fn record_base(&self, base_snapshot: &BaseSnapshot) {
@@ -232,22 +244,31 @@ impl Status {
         if is_healthy { state.timeline } else { None }
     }
 
-    /// The time since the last verification, or else since the store's first use.
+    /// The time since the last verification, or else since the store's first use. A new timeline
+    /// does not reset it, so that frequent ones cannot hide a verification that no longer runs.
     fn unverified_for(&self, state: &State) -> Duration {
         let verified_at = state.verifications.iter().flatten().map(|last| last.time).max();
         let first_use = Some(state.first_claimed_at).filter(|time| *time != 0);
         between(verified_at.or(first_use).unwrap_or(self.started_at), now())
     }
 
-    /// What the members are told about the store with this name; `None` until it has a timeline.
-    pub(super) fn report(&self, store: &str) -> Option<BackupReport> {
-        let problem = self.unhealthy_reason();
+    /// What a member is told about the store with this name; `None` while there is nothing to tell.
+    /// `served` is the member's cluster, if that is known.
+    pub(super) fn report(&self, store: &str, served: Option<u64>) -> Option<BackupReport> {
+        let mut problem = self.unhealthy_reason();
         let state = self.state();
+        let followed = state.timeline.map(|id| id.cluster);
+        let cluster = served.or(followed)?;
+        let is_waiting = state.is_other_cluster || followed? != cluster;
+        if is_waiting && !state.is_other_cluster {
+            problem = Some(format!("the backup follows cluster {:x}", followed?));
+        }
         Some(BackupReport {
-            cluster_id: cluster::hex(state.timeline?.cluster),
+            cluster_id: cluster::hex(cluster),
             store: store.to_owned(),
             is_spare: !state.is_active,
-            is_restorable: state.is_restorable(),
+            is_waiting,
+            is_restorable: state.is_restorable() && !is_waiting,
             age_seconds: self.backup_age(&state).as_secs(),
             age_max_seconds: self.age_max.as_secs(),
             problem,
@@ -271,8 +292,8 @@ impl Status {
         let state = self.state();
         let backup_age = self.backup_age(&state);
         let unhealthy_reason = match &state.base_snapshot {
-            _ if state.timeline.is_none() => "the follower has not reached the cluster".to_owned(),
             _ if state.is_other_cluster => "the backup has stopped".to_owned(),
+            _ if state.timeline.is_none() => "the follower has not reached the cluster".to_owned(),
             None => "the timeline has no base yet".to_owned(),
             Some(base_snapshot) if base_snapshot.has_hash_mismatch => {
                 "members contradict the only base".to_owned()
@@ -327,7 +348,7 @@ impl Status {
             |name, help| GaugeVec::new(opts(name, help), &["kind"]).expect("a valid name");
         let times = by_kind("verification_timestamp_seconds", "When the last verification ended.");
         let failures = by_kind("verification_failed", "Whether the last verification has failed.");
-        for (kind, last) in VerificationKind::ALL.into_iter().zip(state.verifications) {
+        for (kind, last) in VerificationKind::ALL.into_iter().zip(state.present_verifications()) {
             let has_failed = last.is_some_and(|last| !last.has_passed);
             times
                 .with_label_values(&[kind.name()])

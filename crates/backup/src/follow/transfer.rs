@@ -74,8 +74,7 @@ impl SnapshotTransfer<'_> {
         let mut accepts_unknown = false;
         let mut had_only_ties = false;
         loop {
-            let Ok(mut members) = members::probe_endpoints(options, &[self.id.cluster]).await
-            else {
+            let Ok(mut members) = members::probe_endpoints(options, self.id.cluster).await else {
                 // The probes report an outage.
                 sleep(options.flush_interval).await;
                 continue;

@@ -10,6 +10,8 @@ use crate::text::format_duration;
 use crate::thresholds::{BACKUP_BEHIND_SECONDS_MAX, BACKUP_UNVERIFIED_SECONDS_MAX};
 
 const RESTART_ADVICE: &str = "# Start the backup process, or read its log. To retire a store, see docs/operate/backup.md#monitoring.";
+const WAITING_ADVICE: &str =
+    "# Check that this cluster has its data, and see docs/operate/backup.md#after-a-restore.";
 const VERIFY_ADVICE: &str = "# Run etcdutl backup verify on the store daily, with and without --restore, as in docs/operate/backup.md#verify.";
 
 pub(super) fn backup(cluster: &Cluster<'_>, results: &mut CheckResults) {
@@ -63,7 +65,7 @@ fn report_absence(cluster: &Cluster<'_>, results: &mut CheckResults) {
     };
     let remedy = [
         "# Snapshot files do not count here. Set up a continuous backup as in docs/operate/backup.md#set-up.",
-        "# If there is one, read its log. After a restore or a failover, it waits for --accept-cluster-id.",
+        "# If there is one, read its log.",
     ];
     results.add_finding(Info, summary, evidence, remedy);
 }
@@ -94,7 +96,18 @@ impl<'a> Store<'a> {
 
     /// `is_protected` says that some store is current. An outdated one may then have been retired.
     fn add_finding(&self, is_protected: bool, results: &mut CheckResults) {
-        let BackupReport { store, is_restorable, problem, verification, .. } = self.report;
+        let BackupReport { store, is_waiting, is_restorable, problem, verification, .. } =
+            self.report;
+        let evidence = [
+            format!("store: {store}"),
+            format!("a backup process reported this {} ago", format_duration(self.silence)),
+        ];
+        let evidence = evidence.iter().chain(problem);
+        if *is_waiting {
+            let severity = if is_protected { Info } else { Warning };
+            let summary = "a backup process waits, and does not record this cluster";
+            return results.add_finding(severity, summary, evidence, [WAITING_ADVICE]);
+        }
         let age = format_duration(self.age);
         let state = match (is_restorable, is_protected && !self.is_current()) {
             (false, _) => "a backup cannot restore its last revision".to_owned(),
@@ -110,10 +123,6 @@ impl<'a> Store<'a> {
         let needs_verification = *verification == VerificationState::Failed
             || self.unverified_for > BACKUP_UNVERIFIED_SECONDS_MAX;
         let needs_attention = if self.is_current() { needs_verification } else { !is_protected };
-        let evidence = [
-            format!("store: {store}"),
-            format!("a backup process reported this {} ago", format_duration(self.silence)),
-        ];
         let remedy = if !self.is_current() {
             Some(RESTART_ADVICE)
         } else if *verification == VerificationState::Passed && !needs_verification {
@@ -124,7 +133,7 @@ impl<'a> Store<'a> {
         results.add_finding(
             if needs_attention { Warning } else { Info },
             format!("{state}, and {outcome}"),
-            evidence.iter().chain(problem),
+            evidence,
             remedy,
         );
     }

@@ -40,12 +40,15 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
     let target = session.resolve_for_restore(&catalog, point_spec)?;
-    if !input.changed("bump-revision") {
+    if !input.changed("bump-revision") || input.uint("bump-revision") != 0 {
         let whole =
             input.changed("timeline").then(|| session.wait(Catalog::load(&session.store, None)));
-        let whole = whole.transpose().map_err(|failure| {
-            failure.with_advice("To restore without reading the other timelines, pass a --bump-revision that exceeds their revisions.")
-        })?;
+        let whole = match whole.transpose() {
+            Err(_) if input.changed("bump-revision") => None,
+            whole => whole.map_err(|failure| {
+                failure.with_advice("To restore without reading the other timelines, pass a --bump-revision that exceeds their revisions.")
+            })?,
+        };
         for timeline in &whole.as_ref().unwrap_or(&catalog).timelines {
             restore.exceed(timeline.end().revision);
         }
@@ -70,10 +73,11 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     }
     writeln!(out, "Restored revision {revision}. Restore the other members with these flags:")?;
     let skip = if skip_hash_check { " --skip-hash-check" } else { "" };
-    Ok(writeln!(
-        out,
-        "--timeline {timeline} --at {revision} --base {base_timestamp}{skip} --bump-revision {bump}"
-    )?)
+    write!(out, "--timeline {timeline} --at {revision} --base {base_timestamp}{skip}")?;
+    if input.changed("bump-revision") {
+        write!(out, " --bump-revision {}", input.uint("bump-revision"))?;
+    }
+    Ok(writeln!(out)?)
 }
 
 pub(crate) fn export(input: &Input, out: Out<'_>) -> Result {
@@ -212,13 +216,13 @@ impl<'a> Session<'a> {
     }
 }
 
-/// The timelines that may have data which the cluster has lost, oldest first.
-fn diverged_timelines(catalog: &Catalog) -> impl Iterator<Item = &Timeline> {
-    catalog.diverged_timelines().filter(|earlier| !earlier.base_snapshots.is_empty())
+/// The timelines that may have data which the one with this number has lost, oldest first.
+fn diverged_timelines(catalog: &Catalog, number: u64) -> impl Iterator<Item = &Timeline> {
+    catalog.diverged_before(number).filter(|earlier| !earlier.base_snapshots.is_empty())
 }
 
 fn warn_if_diverged(catalog: &Catalog) {
-    for timeline in diverged_timelines(catalog) {
+    for timeline in diverged_timelines(catalog, u64::MAX) {
         let number = timeline.id.number;
         let revision = timeline.end().revision;
         let message = format!(
@@ -235,12 +239,10 @@ fn check_timeline_is_certain(catalog: &Catalog, target: &Target<'_>, at: PointSp
     let chosen = target.timeline.id.number;
     let is_doubtful = |earlier: &&Timeline| match at {
         PointSpec::Latest | PointSpec::Now => true,
-        PointSpec::Time(_) => {
-            earlier.id.number < chosen && target.revision < earlier.end().revision
-        }
+        PointSpec::Time(_) => target.revision < earlier.end().revision,
         PointSpec::Revision(_) => false,
     };
-    let Some(earlier) = diverged_timelines(catalog).filter(is_doubtful).last() else {
+    let Some(earlier) = diverged_timelines(catalog, chosen).filter(is_doubtful).last() else {
         return Ok(());
     };
     let number = earlier.id.number;

@@ -100,7 +100,7 @@ const FOLLOW: &[Flag] = &[
     Flag::new("base-interval", Kind::Text, "24h", "How often a new base snapshot is taken, if the cluster has changed"),
     Flag::new("idle-interval", Kind::Text, "30m", "Maximum interval between writes to the store while the cluster is idle"),
     Flag::new("hash-interval", Kind::Text, "1h", "Maximum interval between KV hash checks of the members (0: only for base snapshots)"),
-    text("accept-cluster-id", "ID of a restored or replaced cluster whose backup may continue in this store"),
+    Flag::new("accept-cluster-id", Kind::List, "[]", "IDs of clusters that may continue this backup although their data is not known to come from it"),
     text("keep", "Retention period; older recovery points of the current timeline are pruned (default: keep all)"),
     Flag::new("keep-daily", Kind::Text, "0s", "With --keep, also keep one base snapshot per day up to this age"),
     text("merge-after", "Merge small segments that are older than this (default: 1h with --keep, otherwise never)"),

@@ -17,6 +17,7 @@ mod prefix;
 mod repair;
 mod spares;
 mod store_support;
+mod succession;
 mod support;
 mod volumes;
 
@@ -104,8 +105,7 @@ fn a_change_of_users_leads_to_a_base() {
     setup.follow("--user root:wrong", "Error: etcdserver: authentication failed");
     setup.env_vars.push(("ETCDCTL_USER", "root:secret".to_owned()));
     setup.record_two_bases().stop();
-    setup.succeeds("restore --data-dir new --bump-revision 100 --mark-compacted");
-    setup.serve_with_former_id("new");
+    setup.serve_bumped("", 105);
     setup.call(async |client| client.role_get("new").await);
     let _backup_process = setup.follow("", "compacted to revision 105");
     setup.wait_stored(105);
@@ -163,6 +163,7 @@ fn a_restored_cluster_starts_a_timeline_even_with_the_same_id() {
     assert_eq!(setup.succeeds("get"), "\"k\" \"other\"\n");
     setup.serve("empty");
     backup_process.wait_for_log("went back from revision 3 to 1");
+    assert_eq!(setup.succeeds("get"), "\"k\" \"other\"\n");
 }
 
 #[test]

@@ -16,7 +16,7 @@ const PRECEDENCE: Duration = Duration::from_secs(30);
 pub(crate) struct BackupReports {
     /// See [`KnownBackups::had_backup`].
     pub(super) had_backup: bool,
-    /// Notified of each report.
+    /// Notified of each report of a backup that records this cluster.
     pub(super) arrival: Notify,
     /// The reports with the times of their arrival, oldest first.
     reports: Mutex<Vec<(Instant, BackupReport)>>,
@@ -24,7 +24,9 @@ pub(crate) struct BackupReports {
 
 impl BackupReports {
     pub(crate) fn add(&self, report: BackupReport, now: Instant) {
-        self.arrival.notify_one();
+        if !report.is_waiting {
+            self.arrival.notify_one();
+        }
         let mut reports = self.reports.lock();
         if let Some(index) = reports.iter().position(|(_, old)| old.store == report.store) {
             let (received_at, old) = &reports[index];

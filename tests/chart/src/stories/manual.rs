@@ -46,13 +46,11 @@ fn lose_volumes_and_restore(ns: &Namespace, page: &mut Page, access: &ClientConf
     restore::wait_for_backup(ns, &keys, &get)?;
     ns.lose_volumes(&[1, 2].map(pod))?;
     fail_restore_job(ns, page)?;
-    let cluster =
-        restore::members(ns, page, "restore.at=latest,restore.timeline=1", access, &keys)?;
+    restore::members(ns, page, "restore.at=latest,restore.timeline=1", access, &keys)?;
     ensure(
         first_data_dir(ns)?.join("set-aside-1/member/snap/db").exists(),
         "the old data is gone",
     )?;
-    restore::backup(ns, page, cluster)?;
     access.call(0, async |client| client.put("/app/restored", "").await)?;
     restore::wait_for_backup(ns, &access.keys(0)?, &get)?;
     ensure(

@@ -25,14 +25,13 @@ pub(super) fn wait_for_backup(ns: &Namespace, keys: &BTreeSet<String>, get: &str
 }
 
 /// Restores three members with these values of `restore`, and checks that each has the keys.
-/// Returns the id of the new cluster.
 pub(super) fn members(
     ns: &Namespace,
     page: &mut Page,
     values: &str,
     access: &ClientConfig,
     keys: &BTreeSet<String>,
-) -> Result<u64> {
+) -> Result {
     ns.run_doc_section(page, STOP, &[])?;
     ns.run_doc_section(page, RUN_JOB, &[(LATEST, values)])?;
     ensure(ns.run_doc_section(page, START_OTHERS, &[]).is_err(), "step 4 runs without step 3")?;
@@ -41,16 +40,5 @@ pub(super) fn members(
     ns.run_doc_section(page, START_OTHERS, &[])?;
     access.expect_cluster(3)?;
     ensure(access.keys(2)?.is_superset(keys), "the restored cluster lacks keys")?;
-    Ok(access
-        .call(0, async |client| client.member_list().await)?
-        .header
-        .unwrap_or_default()
-        .cluster_id)
-}
-
-/// Lets the backup accept the cluster that its log names, and waits until it runs.
-pub(super) fn backup(ns: &Namespace, page: &mut Page, cluster: u64) -> Result {
-    ns.wait_for_log(&format!("deployment/{BACKUP}"), &format!("--accept-cluster-id {cluster:x}"))?;
-    ns.run_doc_section(page, "5. Accept the new cluster", &[("=ID", &format!("={cluster:x}"))])?;
     ns.shell(&format!("kubectl rollout status deployment/{BACKUP}")).map(drop)
 }

@@ -141,6 +141,7 @@ fn lose_all_and_restore(
     pods.iter().try_for_each(|pod| ns.wait_for_log(pod, "self-heal: waiting"))?;
     ns.shell("kubectl create secret generic identity --from-file=key.txt")?;
     let values = "restore.at=latest,restore.identitySecret=identity";
-    let cluster = restore::members(ns, page, values, root, &keys)?;
-    restore::backup(ns, page, cluster)
+    restore::members(ns, page, values, root, &keys)?;
+    root.call(0, async |client| client.put("/app/restored", "").await)?;
+    restore::wait_for_backup(ns, &root.keys(0)?, &format!("{get} --identity=key.txt"))
 }

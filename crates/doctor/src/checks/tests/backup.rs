@@ -45,6 +45,13 @@ fn a_backup_that_is_behind_unusable_or_unverified_is_a_warning() {
         (received(620, |_| ()), "Warning: the newest backup is 10 minutes old"),
         (received(0, |report| report.age_seconds = u64::MAX), "Warning: the newest backup"),
         (received(0, |report| report.is_restorable = false), "Warning: a backup cannot restore"),
+        (
+            received(0, |report| {
+                report.is_waiting = true;
+                report.is_restorable = false;
+            }),
+            "Warning: a backup process waits",
+        ),
         (unverified(VerificationState::Never, DAY), "Info: the newest backup is 3 s old, and has"),
         (unverified(VerificationState::Never, 3 * DAY), "Warning"),
         (unverified(VerificationState::Passed, 3 * DAY), "Warning"),

@@ -48,7 +48,7 @@ fn options(input: &Input) -> Result<FollowOptions> {
     let config_for = connection(input)?;
     let endpoint = |name: String| Endpoint { client: config_for(vec![name.clone()]), name };
     Ok(FollowOptions {
-        accepted_cluster: accepted_cluster(input)?,
+        accepted_clusters: accepted_clusters(input)?,
         command_timeout: interval(input, "command-timeout")?,
         flush_interval: interval(input, "flush-interval")?,
         probe_interval: interval(input, "probe-interval")?,
@@ -68,15 +68,14 @@ fn options(input: &Input) -> Result<FollowOptions> {
     })
 }
 
-fn accepted_cluster(input: &Input) -> Result<Option<u64>> {
+fn accepted_clusters(input: &Input) -> Result<Vec<u64>> {
     const FLAG: &str = "accept-cluster-id";
-    if !input.changed(FLAG) {
-        return Ok(None);
-    }
-    match u64::from_str_radix(input.text(FLAG).trim(), 16) {
-        Ok(id) => Ok(Some(id)),
-        Err(_) => Err(invalid(FLAG, "it must be an id in hexadecimal, as the follower prints it")),
-    }
+    let parse = |id: &String| {
+        u64::from_str_radix(id.trim(), 16).map_err(|_| {
+            invalid(FLAG, "it must be an id in hexadecimal, as the follower prints it")
+        })
+    };
+    input.list(FLAG).iter().map(parse).collect()
 }
 
 fn metrics_address(url: &str) -> Result<String> {

@@ -25,8 +25,10 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     };
     // One timeline or an earlier point says nothing about the backup as a whole.
     let is_whole = input.uint("timeline") == 0 && matches!(at, None | Some(PointSpec::Latest));
+    let newest = catalog.timelines.last().map_or(0, |timeline| timeline.id.number);
     if is_whole
-        && let Err(error) = session.runtime.block_on(kind.record(&session.store, result.is_ok()))
+        && let Err(error) =
+            session.runtime.block_on(kind.record(&session.store, newest, result.is_ok()))
     {
         log::warn(&format!("the alerts and the doctor will not learn this result: {error}"), &[]);
     }

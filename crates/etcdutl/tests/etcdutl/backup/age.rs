@@ -47,10 +47,7 @@ impl AgedStore {
     fn new(days: i64, revision_bump: i64, keep_days: u64) -> Self {
         let mut setup = Setup::new();
         setup.follow("", "stored a base").stop();
-        setup.succeeds(&format!(
-            "restore --data-dir new --bump-revision {revision_bump} --mark-compacted"
-        ));
-        setup.serve_with_former_id("new");
+        setup.serve_bumped("", revision_bump);
         setup.put("k", "v");
         let s3 = MockS3::attach(&mut setup);
         setup.follow("", "stored a base").stop();
@@ -218,8 +215,7 @@ fn a_pause_survives_a_kill_before_the_first_flush_and_a_new_timeline() {
         let mut flags = "--keep 0s".to_owned();
         if is_replaced {
             replace_cluster(&mut setup);
-            let header = setup.call(async |client| client.get("k").await).header.expect("a header");
-            flags = format!("{flags} --accept-cluster-id {:x}", header.cluster_id);
+            flags = format!("{flags} {}", setup.accept_flag());
         }
         drop(setup.follow(&format!("{flags} --flush-interval 1h"), "following"));
         let log = setup.follow("--keep 0s", "pruning is paused").log();

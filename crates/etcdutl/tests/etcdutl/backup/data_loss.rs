@@ -16,7 +16,7 @@ fn the_timeline_before_another_history_stays_until_it_is_dropped() {
         setup.back_up("", 2..=3);
         setup.serve("emptied");
         (0..changes).for_each(|_| setup.put("other", "history"));
-        setup.follow("", "stored a base").stop();
+        setup.follow(&setup.accept_flag(), "stored a base").stop();
         assert!(setup.succeeds("prune --keep 0s").contains("pass --drop-timeline 1"));
         // A compaction starts a third timeline. The second is pruned, along with the record of why
         // it was started.
@@ -64,7 +64,7 @@ fn data_that_contradicts_a_recorded_hash_is_restored_only_on_request() {
     }
     setup.succeeds("restore --data-dir before --at 1");
     let flags = setup.succeeds("restore --data-dir wrong --skip-hash-check");
-    assert!(flags.contains(" --skip-hash-check "), "{flags}");
+    assert!(flags.ends_with(" --skip-hash-check\n"), "{flags}");
 }
 
 #[test]
@@ -161,10 +161,7 @@ fn the_timeline_before_a_restore_that_raises_the_revision_stays() {
     for bump in [3, 1_000_000_000] {
         let mut setup = Setup::new();
         setup.back_up("", 2..=5);
-        setup.succeeds(&format!(
-            "restore --at 3 --data-dir new --bump-revision {bump} --mark-compacted"
-        ));
-        setup.serve_with_former_id("new");
+        setup.serve_bumped("--at 3", 3 + bump);
         setup.follow("", "stored a base").stop();
         assert!(setup.succeeds("prune --keep 0s").contains("pass --drop-timeline 1"));
         assert_eq!(setup.succeeds("get --timeline 1"), "\"k\" \"5\"\n");

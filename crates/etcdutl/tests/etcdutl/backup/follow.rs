@@ -71,9 +71,9 @@ fn a_backup_process_that_fails_preflight_does_not_modify_the_store() {
         &format!("--endpoints {unreachable_address} --command-timeout 50ms"),
         "cannot follow the cluster",
     );
-    check(&other_cluster_flag, "this cluster does not continue its backup");
+    check(&other_cluster_flag, "another follower seems to be at work");
     replace_cluster(&mut other);
-    check(&other_cluster_flag, "the store holds the backup of cluster");
+    check(&other_cluster_flag, "another follower seems to be at work");
     setup.record(3..=3);
     first.stop();
 }
@@ -85,8 +85,8 @@ fn another_cluster_is_followed_only_with_the_flag_that_names_it() {
     let backup_process = setup.follow(&listen, "stored a base");
     setup.record(2..=2);
     replace_cluster(&mut setup);
-    let id = setup.call(async |client| client.get("k").await).header.expect("a header").cluster_id;
-    backup_process.wait_for_log(&format!("--accept-cluster-id {id:x}"));
+    let accept = setup.accept_flag();
+    backup_process.wait_for_log(&accept);
     assert!(http_get(&address, "/health").starts_with("HTTP/1.1 503"));
     assert!(metric(&address, "failures_total{kind=\"other_cluster\"}") > 0.0);
     setup.serve("data");
@@ -94,14 +94,12 @@ fn another_cluster_is_followed_only_with_the_flag_that_names_it() {
     assert!(!setup.succeeds("list").contains("Timeline 2"));
     backup_process.stop();
     replace_cluster(&mut setup);
-    setup.follow("--accept-cluster-id 1", "Error: the store holds the backup of cluster");
-    setup
-        .follow(&format!("--accept-cluster-id {id:x}"), "the cluster's id changed")
-        .wait_for_log("stored a base");
+    setup.follow("--accept-cluster-id 1", "the backup has stopped").stop();
+    setup.follow(&format!("{accept} --accept-cluster-id 1"), "stored a base");
 }
 
 #[test]
-fn retention_prunes_and_merges_but_keeps_the_timeline_before_an_emptied_cluster() {
+fn retention_prunes_and_merges_but_keeps_the_timeline_before_a_restore() {
     let mut setup = Setup::new();
     let (listen, address) = metrics_listener(&setup);
     let backup_process =
@@ -111,7 +109,8 @@ fn retention_prunes_and_merges_but_keeps_the_timeline_before_an_emptied_cluster(
     setup.call(async |client| client.role_add("new").await);
     backup_process.wait_for_log("pruned the timeline");
     setup.fails_with("restore --at 2", "not in the backup");
-    setup.serve("empty");
+    setup.succeeds("restore --data-dir new");
+    setup.serve("new");
     backup_process.wait_for_log("retention keeps the earlier timelines");
     let before = metric(&address, "retention_timestamp_seconds");
     wait_for_metric(&address, "retention_timestamp_seconds", before + 0.001);
@@ -228,8 +227,7 @@ fn a_restore_is_compared_with_the_hashes_across_compactions() {
         [compared(&setup, 5), compared(&setup, 7), compared(&setup, 9)],
         ["5/5", "5/5 9/7", "9/7"]
     );
-    setup.succeeds("restore --data-dir bumped --bump-revision 100 --mark-compacted");
-    setup.serve_with_former_id("bumped");
+    setup.serve_bumped("", 109);
     setup.follow("", "\"confirmed_by\": 1").stop();
     assert_eq!(compared(&setup, 109), "109/109");
     setup.succeeds("verify");

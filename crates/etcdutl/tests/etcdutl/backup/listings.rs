@@ -9,7 +9,7 @@ fn two_timelines() -> (Setup, MockS3) {
     let s3 = MockS3::attach(&mut setup);
     setup.back_up("", 2..=2);
     setup.serve("emptied");
-    setup.back_up("", 2..=6);
+    setup.back_up(&setup.accept_flag(), 2..=6);
     (setup, s3)
 }
 

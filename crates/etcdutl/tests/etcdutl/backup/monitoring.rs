@@ -11,7 +11,7 @@ use super::mock_s3::{Fault, MockS3};
 use super::support::{Setup, wait_for};
 
 /// The doctor's findings about backups.
-fn findings(setup: &Setup) -> String {
+pub(crate) fn findings(setup: &Setup) -> String {
     let skip = Check::ALL.into_iter().filter(|check| *check != Check::Backup).collect();
     let options =
         Options { skip, observation: Duration::ZERO, timeout: PATIENCE, ..Options::default() };

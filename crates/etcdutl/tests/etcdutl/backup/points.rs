@@ -51,17 +51,16 @@ fn the_flags_for_the_other_members_repeat_an_explicit_bump() {
 }
 
 #[test]
-fn a_restore_of_several_members_exceeds_the_revisions_of_all_timelines() {
+fn a_restore_exceeds_the_revisions_of_all_timelines() {
+    const AHEAD_OF_THE_CLOCK: i64 = 1 << 60;
     let mut setup = Setup::new();
     setup.back_up("", 2..=3);
-    let pair = "--initial-cluster=default=http://localhost:2380,other=http://127.0.0.1:1";
-    let flags = setup.succeeds(&format!("restore --data-dir first {pair}"));
-    assert!(flags.ends_with(" --bump-revision 1000000000\n"), "{flags}");
-    setup.succeeds("restore --data-dir new --bump-revision 1000000000");
-    setup.serve_with_former_id("new");
+    setup.serve_bumped("", AHEAD_OF_THE_CLOCK);
     setup.follow("", "stored a base").stop();
-    for (dir, point) in [("second", "--at 2"), ("third", "--timeline 1")] {
-        let flags = setup.succeeds(&format!("restore --data-dir {dir} {point} {pair}"));
-        assert!(flags.ends_with(" --bump-revision 2000000000\n"), "{flags}");
+    let pair = "--initial-cluster=default=http://localhost:2380,other=http://127.0.0.1:1";
+    for (dir, flags) in ["--timeline 1", "--bump-revision 7", pair].into_iter().enumerate() {
+        let result = setup.succeeds(&format!("restore --data-dir {dir} --at 2 {flags} -w json"));
+        let result: serde_json::Value = serde_json::from_str(&result).expect("JSON");
+        assert!(result["bump_revision"].as_i64() > Some(AHEAD_OF_THE_CLOCK), "{result}");
     }
 }

@@ -133,17 +133,18 @@ fn a_spare_replaces_a_frozen_process_without_any_new_revision() {
 }
 
 #[test]
-fn only_one_process_begins_a_timeline_for_an_emptied_cluster() {
+fn only_one_process_begins_a_timeline_for_a_restored_cluster() {
     let mut setup = Setup::new();
     let mut candidates = start(&setup, 3);
     setup.record(2..=4);
-    setup.serve("empty");
+    setup.succeeds("restore --data-dir new --at 3");
+    setup.serve("new");
     for Candidate { address, .. } in &candidates {
         eventually("the second timeline", || metric(address, "timeline") == 2.0);
     }
     wait_until_healthy(&candidates);
     drop(take_active(&mut candidates));
-    setup.record(2..=2);
+    setup.assert_is_followed("", "after");
     assert_eq!(setup.succeeds("list -w json").lines().count(), 2);
     setup.assert_restorable(4);
 }

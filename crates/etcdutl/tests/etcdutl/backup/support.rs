@@ -87,6 +87,18 @@ impl Setup {
         self.serve(data_dir);
     }
 
+    /// Restores the store as etcd's tool does, with an exact revision and the former cluster ID.
+    pub(crate) fn serve_bumped(&mut self, flags: &str, revision: i64) {
+        self.succeeds(&format!("restore --data-dir bumped --bump-revision=0 {flags}"));
+        let path = DataDir::new(OsDisk, &self.dir.join("bumped"), None).database_path();
+        let (mut backend, mut committer) =
+            backend::Backend::open(OsDisk, &path, backend::Options::default()).expect("a database");
+        mvcc::bump_revision(&mut backend, revision);
+        committer.commit(backend.freeze().expect("a batch")).expect("a commit");
+        drop((backend, committer));
+        self.serve_with_former_id("bumped");
+    }
+
     /// Replaces the member by one on this data directory. All have the same cluster ID, unless they
     /// were restored.
     pub(crate) fn serve(&mut self, data_dir: &str) {
@@ -137,6 +149,12 @@ impl Setup {
 
     pub(crate) fn put(&self, key: &str, value: &str) {
         self.call(async |client| client.put(key, value).await);
+    }
+
+    /// The flag that lets a backup process follow the present cluster, whatever its data.
+    pub(crate) fn accept_flag(&self) -> String {
+        let header = self.call(async |client| client.get("k").await).header.expect("a header");
+        format!("--accept-cluster-id {:x}", header.cluster_id)
     }
 
     pub(crate) fn hash(&self, revision: i64) -> u32 {
