@@ -117,8 +117,8 @@ restore:
   timeline: 0
   # For an encrypted backup: a secret with age private keys, from `kubectl create secret generic NAME --from-file=key.txt`.
   identitySecret: ""
-  # The restore bumps the revision by this much and marks it as compacted, so that clients invalidate their caches; 0 takes
-  # the revision from the clock. To keep the history instead, put --bump-revision=0 into extraArgs.
+  # The restore bumps the revision from the clock, and at least by this much, and marks it as compacted, so that clients
+  # invalidate their caches. To keep the history instead, put --bump-revision=0 into extraArgs.
   bumpRevision: 0
   extraArgs: []
 

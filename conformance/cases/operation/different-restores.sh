@@ -43,7 +43,7 @@ restore 3
 stays_out
 rm -r data3
 stays_out
-grep -qF 'this member is not restored, and must be restored' log3
+grep -qF 'this member is not restored.' log3
 
 cp later.db backup.db
 restore 3

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A member that a restore has missed has the same cluster ID, but neither undoes the restore nor serves.
+# A member that a restore has missed neither undoes the restore nor serves, even if it has the same cluster ID.
 # Not with etcd: its members would elect the missed one.
 . "$(dirname "$0")/../lib.sh"
 cluster_of 1 2 3
@@ -14,7 +14,7 @@ restore_with() {
     done
 }
 
-is_named() { grep -qF 'the restore has missed' "$@"; }
+is_named() { grep -qF "$complaint" "$@"; }
 
 # misses ETCDUTL SERVER: restores the running cluster except for member 3, which runs SERVER.
 misses() {
@@ -49,9 +49,11 @@ for number in 1 2 3; do member "$number" "$official/etcd"; done
 up 1 2 3
 ctl 1 put a saved
 ctl 1 snapshot save backup.db
+complaint='the restore has missed'
 misses "$official/etcdutl" "$official/etcd"
 
-# Two restores of one snapshot give the same ID and the same origin.
+# With our tool, two restores of one snapshot give different IDs.
+complaint='cluster ID mismatch'
 ours=$(dirname "$etcd")/etcdutl
 stop 1 2 3
 restore_with "$ours" 1 2 3

@@ -28,6 +28,7 @@ mod persist;
 mod proposal;
 mod reconfiguration;
 pub mod releases;
+pub mod remedy;
 mod repair;
 mod restart_readiness;
 mod v2store;

@@ -103,7 +103,7 @@ mod member {
     pub(super) const TOKEN: Flag = Flag::new("initial-cluster-token", Kind::Text, "etcd-cluster", "Initial cluster token for the etcd cluster during restore bootstrap");
     pub(super) const PEER_URLS: Flag = Flag::new("initial-advertise-peer-urls", Kind::Text, "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster");
     pub(super) const NAME: Flag = Flag::new("name", Kind::Text, "default", "Human-readable name for this member");
-    pub(super) const BUMP: Flag = Flag::new("bump-revision", Kind::Uint, "0", "How much to increase the latest revision after restore (0 keeps the revision and the history; default: by a billion or more, and from the clock for a single member)");
+    pub(super) const BUMP: Flag = Flag::new("bump-revision", Kind::Uint, "0", "The least amount by which to increase the latest revision, which otherwise comes from the clock (0 keeps the revision and the history)");
     pub(super) const MARK_COMPACTED: Flag = Flag::switch("mark-compacted", "Mark the latest revision after restore as the point of scheduled compaction (implied if --bump-revision > 0, disallowed otherwise)");
     pub(super) const SET_ASIDE: Flag = Flag::switch("set-aside", "Accept a non-empty data directory, and move the old data to its subdirectory set-aside-N once the restore is complete");
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::compact::{read_compact_rev, write_compact_rev};
 use crate::store::REVISION_MAX;
-use crate::{Error, Rev, SCHEDULED_COMPACT_KEY, hash};
+use crate::{Error, FINISHED_COMPACT_KEY, Rev, SCHEDULED_COMPACT_KEY, hash};
 
 /// The amount of a bump that cannot use the clock. A cluster with 1,000 writes per second needs
 /// eleven days for it.
@@ -79,4 +79,12 @@ pub fn is_bump_record(record: &[u8]) -> bool {
 pub fn bump_revision(backend: &mut Backend, revision: i64) {
     backend.put(Bucket::Key, &Rev::first_of(revision).to_key(), Bytes::new());
     write_compact_rev(backend, SCHEDULED_COMPACT_KEY, revision);
+}
+
+/// Replaces a bump that no write has followed by one to another revision, which may be lower. It
+/// must still exceed the revisions of all keys.
+pub fn move_bump(backend: &mut Backend, from: i64, to: i64) {
+    backend.delete(Bucket::Key, &Rev::first_of(from).to_key());
+    backend.delete(Bucket::Meta, FINISHED_COMPACT_KEY);
+    bump_revision(backend, to);
 }

@@ -38,7 +38,7 @@ pub mod watch;
 
 pub use backend::Record;
 pub use bump::{
-    BUMPED_REVISION_MAX, DEFAULT_BUMP, bump_revision, fresh_revision, is_bump_record,
+    BUMPED_REVISION_MAX, DEFAULT_BUMP, bump_revision, fresh_revision, is_bump_record, move_bump,
     stored_compact_revision, stored_revision,
 };
 pub use compact::{CompactionProgress, FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY};

@@ -27,6 +27,8 @@ pub enum StateFile {
     Journal,
     /// A restored member's [`Origin`](crate::origin::Origin).
     Origin,
+    /// The [record](crate::restore::Record) of a member that was restored as one of several.
+    Restore,
     /// The [index cache](crate::index_cache).
     IndexCache,
     /// Exists if the last start had [`--force-new-cluster`](crate::boot::ForceFlag).
@@ -58,6 +60,7 @@ impl StateFile {
         match self {
             Self::Journal => "self-heal",
             Self::Origin => "origin",
+            Self::Restore => "restore",
             Self::IndexCache => "index-cache",
             Self::Forced => "forced",
             Self::Failover => "takeover",

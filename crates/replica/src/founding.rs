@@ -42,13 +42,30 @@ pub fn write_log<D: Disk>(
     wal_dir: &Path,
     options: wal::Options,
 ) -> Result<(), wal::Error> {
-    let index = last_index(cluster);
-    let term = TERM;
-    let conf_state = ConfState { auto_leave: None, ..cluster.conf_state() };
-    let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
+    let metadata = SnapshotMetadata {
+        conf_state: conf_state(cluster),
+        index: last_index(cluster),
+        term: TERM,
+    };
     let snapshotter = Snapshotter::new(disk.clone(), snap_dir);
     snapshotter.save(&Snapshot { data: cluster.v2_snapshot(), metadata })?;
+    write_wal(disk, cluster, wal_dir, options)
+}
 
+fn conf_state(cluster: &Cluster) -> ConfState {
+    ConfState { auto_leave: None, ..cluster.conf_state() }
+}
+
+/// Like [`write_log`], without the file of the snapshot.
+pub(crate) fn write_wal<D: Disk>(
+    disk: &D,
+    cluster: &Cluster,
+    wal_dir: &Path,
+    options: wal::Options,
+) -> Result<(), wal::Error> {
+    let index = last_index(cluster);
+    let term = TERM;
+    let conf_state = conf_state(cluster);
     let ids = wal::Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
     let mut wal = Wal::create(disk.clone(), wal_dir, &ids, options)?;
     let entries: Vec<Entry> =

@@ -277,7 +277,7 @@ impl IdentityCheck {
                     Effect::IdentityLost { witness: from, urls: peer.urls.clone() }
                 }
                 Phase::Restored => warning(format!(
-                    "{:x} was restored, and ignores {from:x}, which has seen it run before; restore that member from the same snapshot, or replace this one to keep the former cluster",
+                    "{:x} was restored, and ignores {from:x}, which has seen it run before. To keep the former cluster and its writes, remove this member and add it again. Only if the whole cluster is to return to the snapshot, restore all other members, too",
                     self.ids.node_id
                 )),
             });

@@ -42,6 +42,7 @@ mod reads;
 pub mod received;
 pub mod relay;
 mod replica;
+pub mod restore;
 mod retention;
 mod slow_leader;
 pub mod survey;

@@ -1,8 +1,9 @@
 //! Keeps a member that a restore has missed out of the restored cluster.
 //!
-//! Such a member can have the right cluster ID and no other [origin](crate::origin): after etcd's
-//! restore with the old token, or after a second restore of one snapshot. Its log is longer, so it
-//! would win an election and undo the restore, or else serve its old data as a follower.
+//! Such a member can have the right cluster ID and no other [origin](crate::origin), unless the
+//! restored members have [agreed on an ID](crate::restore): after etcd's restore with the old
+//! token, or beside a member of etcd. Its log is longer, so it would win an election and undo the
+//! restore, or else serve its old data as a follower.
 //!
 //! A restore removes the client URLs of all members, and each publishes them again through the new
 //! log. So a peer is a *missed member* if the log has no such entry for it, although its own member
@@ -10,6 +11,10 @@
 //!
 //! A leader has all committed entries, so its verdict is certain. A follower may only lag. It
 //! therefore follows such a peer once others have elected it, but never votes for it.
+//!
+//! The former cluster may also have members that the restored one lacks. Raft listens to such a
+//! *stranger*, because it may have been added by an entry that this member lacks. A restored member
+//! does so only once its own cluster has failed to elect a leader, and the only voter never does.
 //!
 //! The [identity check](crate::identity) covers the time before a member's own first run. Neither
 //! needs a file.
@@ -19,19 +24,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{Cluster, Member};
+use known_bugs::known_bug;
 use platform::Disk;
 use raft::{Entry, Message, MessageType, Snapshot};
 
 use crate::boot::Loaded;
 use crate::data_dir::StateFile;
 use crate::identity::{ANSWERS_NEEDED, has_seen_run, warning};
+use crate::origin::Origin;
+use crate::restore::Record;
 use crate::{Boot, Effect, MemberType, founding};
 
-/// The check of the initial members that have not joined a restored cluster yet.
+/// For how many election timeouts a restored member has no leader before it listens to strangers.
+const STRANGER_WAIT: u32 = 4;
+
+/// What Raft knows when a message arrives or a tick passes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Standing {
+    /// The leader, or [`raft::NONE`].
+    pub(crate) leader: u64,
+    pub(crate) is_only_voter: bool,
+    pub(crate) election_ticks: u32,
+}
+
+/// The check of strangers, and of the initial members that have not joined a restored cluster yet.
 #[derive(Debug)]
 pub struct MissedMembers {
     ids: wal::Metadata,
     peers: BTreeMap<u64, Peer>,
+    /// Whether the member was restored itself, and so checks strangers.
+    is_restored: bool,
+    ticks_without_leader: u32,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +75,7 @@ enum Answer {
 }
 
 impl MissedMembers {
-    /// The check for a member that starts; `None` unless it was restored, and has such peers.
+    /// The check for a member that starts; `None` if no member can have been missed.
     #[must_use]
     pub fn for_start<D: Disk>(loaded: &Loaded<D>) -> Option<Self> {
         let Boot::Restart { hard_state, before_first, entries, .. } = &loaded.boot else {
@@ -62,6 +85,10 @@ impl MissedMembers {
         let is_first_start = hard_state.term <= founding::TERM && before_first.index > 0;
         // A failover takes over the client URLs.
         if !(is_first_start || files.has(StateFile::Origin)) || files.has(StateFile::Failover) {
+            return None;
+        }
+        let has_unique_id = Record::is_unique_id(files, loaded.cluster.id());
+        if has_unique_id && !known_bug!("restored-peer-taken-for-missed") {
             return None;
         }
         // Only initial members and successors have a name before they have run.
@@ -75,26 +102,45 @@ impl MissedMembers {
         let mut check = Self {
             ids: wal::Metadata { node_id: loaded.member_id, cluster_id: loaded.cluster.id() },
             peers: absent.map(|member| (member.id, Peer::default())).collect(),
+            is_restored: is_first_start || Origin::load(files).is_ok_and(|origin| origin.is_some()),
+            ticks_without_leader: 0,
         };
         check.record_appended(None, entries);
         (!check.is_complete()).then_some(check)
     }
 
-    /// Whether all peers have turned out to be restored.
+    /// Whether nothing is left to check.
     pub(crate) fn is_complete(&self) -> bool {
-        self.peers.is_empty()
+        self.peers.is_empty() && !self.is_restored
     }
 
-    /// Whether Raft may receive this message.
-    pub(crate) fn admits(&mut self, message: &Message, is_leader: bool) -> bool {
-        use MessageType::{App, Heartbeat, Snap};
+    /// Whether Raft may receive this message. `is_member` tells whether Raft knows its sender.
+    pub(crate) fn admits(
+        &mut self,
+        message: &Message,
+        is_member: bool,
+        standing: Standing,
+    ) -> bool {
+        use MessageType::{App, Heartbeat, Prop, Snap};
+        if standing.leader != raft::NONE {
+            self.ticks_without_leader = 0;
+        }
+        // A proposal may come from a process that wants to join.
+        if self.is_restored && !is_member && message.msg_type != Prop {
+            let has_waited = self.ticks_without_leader >= STRANGER_WAIT * standing.election_ticks;
+            return message.from == standing.leader || (has_waited && !standing.is_only_voter);
+        }
         let Some(peer) = self.peers.get_mut(&message.from) else { return true };
         peer.has_called = true;
-        !is_leader && matches!(message.msg_type, App | Heartbeat | Snap)
+        standing.leader != self.ids.node_id && matches!(message.msg_type, App | Heartbeat | Snap)
     }
 
     /// Queries the peers that have sent a message. A missed member may have been restored since.
-    pub(crate) fn tick(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn tick(&mut self, standing: Standing, out: &mut Vec<Effect>) {
+        self.ticks_without_leader = match standing.leader {
+            raft::NONE => self.ticks_without_leader.saturating_add(1),
+            _ => 0,
+        };
         for (id, peer) in &mut self.peers {
             let is_unconfirmed = matches!(peer.answer, Some(Answer::Restored(_)));
             if (peer.has_called || is_unconfirmed) && !peer.is_queried {
@@ -141,7 +187,7 @@ impl MissedMembers {
                 "{local_id:x} ignores {from:x} until it gets that member's list of members, which shows whether the restore has missed it; check that it can connect to that member's peer URLs"
             ))),
             Answer::Missed => Some(warning(format!(
-                "{local_id:x} was restored, and ignores {from:x}, which has run before, but not in the restored log. If the cluster has no leader, start the other members. If this remains, the restore has missed {from:x}: stop it, move its data directory away, and restore it like the others"
+                "{local_id:x} was restored, and ignores {from:x}, which has run before, but not in the restored log. While the cluster has no leader, keep all data, because {from:x} may have the latest writes: start the other members, or else use --force-new-cluster on the member with the right data. If this remains under a leader, the restore has missed {from:x}: stop it, move its data directory away, and restore it like the others"
             ))),
             Answer::Restored(_) => None,
         });
@@ -156,7 +202,7 @@ impl MissedMembers {
                 members.filter(|member| !member.is_published()).map(|member| member.id).collect();
             self.peers.retain(|id, _| absent.contains(id));
         }
-        if self.is_complete() {
+        if self.peers.is_empty() {
             return;
         }
         for (id, _) in entries.iter().filter_map(|entry| apply::legacy::published(&entry.data)) {

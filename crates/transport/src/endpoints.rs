@@ -17,7 +17,6 @@ use crate::event::{
     MAX_LEARNERS_HEADER, Request, STANDBY_HEADER, SUCCESSOR_HEADER,
 };
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
-use crate::hex;
 use crate::incoming::{BodyError, read_body};
 use crate::keep_alive_batch::{self, KEEP_ALIVES_PER_REQUEST_MAX, LeaseIds};
 use crate::response::{
@@ -26,6 +25,7 @@ use crate::response::{
 };
 use crate::shared::Shared;
 use crate::times_to_live::{self, TtlRequests, time_to_live_response};
+use crate::{hex, restoring};
 
 /// The longest body to read. Requests about leases and hashes have a few kilobytes at most.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -96,6 +96,11 @@ pub(crate) async fn members(shared: &Shared, method: &Method, headers: &HeaderMa
     // DIFF(etcd): etcd has no such header.
     if let Some(id) = shared.owner.successor().and_then(|id| hex(id).try_into().ok()) {
         response.headers_mut().insert(SUCCESSOR_HEADER, id);
+    }
+    if let Some(report) = shared.owner.restore_report()
+        && headers.contains_key(restoring::HEADER)
+    {
+        response.headers_mut().insert(restoring::HEADER, restoring::encode(report));
     }
     with_cluster_id(shared, response)
 }

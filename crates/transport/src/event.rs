@@ -158,6 +158,11 @@ pub trait Owner: Send + Sync + 'static {
     fn successor(&self) -> Option<u64> {
         None
     }
+
+    /// What the member reports to a restored peer that asks for `/members` with its own report.
+    fn restore_report(&self) -> Option<&[u8]> {
+        None
+    }
 }
 
 /// The header of `/version` that has [`Owner::max_learners`]. It also distinguishes a quorate

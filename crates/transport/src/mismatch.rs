@@ -6,13 +6,18 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use cluster::Member;
+use cluster::remedy::Remedy;
+use cluster::{Cluster, Member};
 use parking_lot::Mutex;
+use tokio::task::JoinSet;
 
-use crate::Config;
 use crate::client::Call;
+use crate::shared::Shared;
 use crate::url::PeerUrl;
+use crate::{Config, headers};
 
+/// The time before silent peers are asked again. Members often start together.
+const SECOND_QUERY_DELAY: Duration = Duration::from_secs(1);
 /// The time before the same mismatch is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of mismatches that are logged in that time. Their IDs come from the network.
@@ -47,21 +52,50 @@ impl MismatchLogLimiter {
     }
 }
 
-/// Queries the member at `url` about its cluster, and explains why this member is not part of it,
-/// and what to do.
+/// Queries the peers about their clusters, and explains why the member `peer` at `url` is not part
+/// of this member's, and what to do.
 pub(crate) async fn advice(
-    config: &Config,
+    shared: &Shared,
+    peer: u64,
     url: &PeerUrl,
     remote_cluster_id: Option<u64>,
 ) -> String {
-    let call = Call::get(url.clone(), "/members", config.dial_timeout);
-    let response = call.with_tls(config.tls.as_ref()).send().await;
-    let members =
-        response.ok().and_then(|response| cluster::members_from_json(&response.body).ok());
-    let members = members.unwrap_or_default();
+    let config = &shared.config;
+    let mut urls: BTreeMap<u64, PeerUrl> = shared
+        .members
+        .read()
+        .peers
+        .values()
+        .map(|peer| (peer.id, peer.url_picker.pick()))
+        .collect();
+    urls.insert(peer, url.clone());
+    let mut lists = member_lists(config, &urls).await;
+    if lists.len() < urls.len() {
+        tokio::time::sleep(SECOND_QUERY_DELAY).await;
+        lists.extend(member_lists(config, &urls).await);
+    }
     let ids = ClusterIds { local: config.cluster_id, remote: remote_cluster_id };
-    advice_after_restore(config.id, &config.urls, ids, url, &members)
-        .unwrap_or_else(|| advice_for(&config.urls, &members))
+    explain(config.id, &config.urls, ids, (peer, url), &lists)
+}
+
+/// The member lists of the peers that answer.
+async fn member_lists(config: &Config, urls: &BTreeMap<u64, PeerUrl>) -> BTreeMap<u64, Cluster> {
+    let mut queries = JoinSet::new();
+    for (&id, url) in urls {
+        let call = Call::get(url.clone(), "/members", 2 * config.dial_timeout);
+        let call = call.with_tls(config.tls.as_ref());
+        queries.spawn(async move {
+            let response = call.send().await.ok()?;
+            let members = cluster::members_from_json(&response.body).ok()?;
+            let cluster_id = headers::text(&response.headers, &headers::CLUSTER_ID);
+            Some((id, Cluster::from_members(headers::parse_id(cluster_id)?, members)))
+        });
+    }
+    let mut lists = BTreeMap::new();
+    while let Some(list) = queries.join_next().await {
+        lists.extend(list.ok().flatten());
+    }
+    lists
 }
 
 /// The IDs of the two clusters.
@@ -71,46 +105,26 @@ struct ClusterIds {
     remote: Option<u64>,
 }
 
-/// The advice if a restore may explain the mismatch. Our restore derives the member IDs from the
-/// flags, but the cluster ID also from the data.
-fn advice_after_restore(
+/// `lists` are the member lists of the peers that have answered.
+fn explain(
     local_id: u64,
     local_urls: &[String],
     ids: ClusterIds,
-    url: &impl Display,
-    remote_members: &[Member],
-) -> Option<String> {
-    const HOW: &str = "stop it, move its data directory away, and restore it from the same snapshot \
-                       as the other, with the same flags and the etcdutl of this release";
-    let id_from_flags = cluster::cluster_id(remote_members.iter().map(|member| member.id));
-    if !remote_members.iter().any(|member| member.id == local_id) {
-        let is_id_from_data =
-            !remote_members.is_empty() && ids.remote.is_some_and(|id| id != id_from_flags);
-        return advice_for_other_flags(local_urls, url, remote_members, is_id_from_data);
+    (peer, url): (u64, &impl Display),
+    lists: &BTreeMap<u64, Cluster>,
+) -> String {
+    let remedy = Remedy::between(local_id, ids.local, peer, lists);
+    let members = lists.get(&peer).into_iter().flat_map(Cluster::members);
+    let members: Vec<Member> = members.cloned().collect();
+    // A restore derives the member IDs from the flags, but the cluster ID also from the data.
+    let has_same_flags = members.iter().any(|member| member.id == local_id && member.is_started());
+    if has_same_flags || matches!(remedy, Remedy::RestorePeer | Remedy::ReplacePeer) {
+        return remedy.text(format_args!("the member at {url}"));
     }
-    if ids.local == id_from_flags {
-        return Some(format!(
-            "the member at {url} was restored, and this member was not, or with etcd's etcdutl. Restore this member again: {HOW}"
-        ));
-    }
-    let is_remote_restored = ids.remote != Some(id_from_flags);
-    let odd_member = match (is_remote_restored, remote_members.iter().any(has_served)) {
-        (false, _) => {
-            format!("the member at {url} was not, or with etcd's etcdutl. Restore that member")
-        }
-        // It has served in the new cluster, or in that of an earlier restore.
-        (true, true) => format!(
-            "the member at {url} began with other data, and has served. If the last restore has \
-             missed it, restore that member. Only if not, restore this member"
-        ),
-        (true, false) => format!(
-            "the member at {url} began with other data. Restore the one with the wrong data"
-        ),
-    };
-    Some(format!(
-        "if this member was restored, {odd_member} again: {HOW}. Otherwise {}",
-        advice_for(local_urls, remote_members)
-    ))
+    let id_from_flags = cluster::cluster_id(members.iter().map(|member| member.id));
+    let is_id_from_data = !members.is_empty() && ids.remote.is_some_and(|id| id != id_from_flags);
+    advice_for_other_flags(local_urls, url, &members, is_id_from_data)
+        .unwrap_or_else(|| advice_for(local_urls, &members))
 }
 
 /// The advice if the other cluster has other member IDs, as after a restore with another token.
@@ -129,8 +143,8 @@ fn advice_for_other_flags(
         format!("this member was left out, or restored with {FLAGS}. Restore this member again")
     } else if is_id_from_data {
         return Some(format!(
-            "the member at {url} was restored, and this member was not, or with {FLAGS}. If this member was not \
-             restored, restore it, and otherwise the one whose flags differ from those of the majority: {HOW}"
+            "the member at {url} was restored, and this member was not, or with {FLAGS}. Keep the members that \
+             have a leader. Restore the one that differs from the majority again: {HOW}"
         ));
     } else {
         format!("one member was left out, or restored with {FLAGS}. Restore that one again")
@@ -171,9 +185,10 @@ fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
              member, give it their values, move its data directory away, and start it again".to_owned()
         }
         Some(local) => format!(
-            "this member has served in the other cluster, but its data directory is now that of a new one. If you are \
-             restoring a snapshot, the other member was left out: restore all members from it. Otherwise replace this member: `etcdctl member remove {:x}`, \
-             `etcdctl member add --peer-urls={urls} -- {}`, move its data directory away, and start it with --initial-cluster-state=existing",
+            "this member has served in the other cluster, but its data directory is now that of a new one. To keep \
+             the other cluster, replace this member: `etcdctl member remove {:x}`, \
+             `etcdctl member add --peer-urls={urls} -- {}`, move its data directory away, and start it with --initial-cluster-state=existing. \
+             If the whole cluster is to return to a snapshot instead, the other member was left out: restore all members from it",
             local.id,
             shell::word(&local.name)
         ),
@@ -189,25 +204,33 @@ fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
 mod tests {
     use super::*;
 
+    /// The member 1 of the cluster 7 finds the member 2 in the cluster 8.
     #[test]
-    fn the_advice_names_the_member_to_restore_again() {
-        let from_flags = cluster::cluster_id([1, 2]);
-        let advice = |local_id, local, remote, client_urls: &[&str]| {
-            let client_urls = Vec::from_iter(client_urls.iter().map(ToString::to_string));
-            let other = Member { id: 2, client_urls, ..Member::default() };
-            let members = [Member { id: 1, ..Member::default() }, other];
-            let ids = ClusterIds { local, remote: Some(remote) };
-            advice_after_restore(local_id, &[], ids, &"URL", &members)
-        };
-        for (local, remote, client_urls, expected) in [
-            (from_flags, 7, &[][..], "Restore this member again"),
-            (7, from_flags, &["served"], "Restore that member again"),
-            (7, 8, &["served"], "has missed it, restore that member"),
-            (7, 8, &["served"], "Only if not, restore this member again"),
-            (7, 8, &[], "Restore the one with the wrong data again"),
-        ] {
-            let text = advice(1, local, remote, client_urls).expect("advice");
-            assert!(text.contains(expected), "{text}");
+    fn the_advice_leaves_a_majority_alone() {
+        // The cluster of the member 3, and the members that have run in the clusters 7 and 8.
+        let cases: [(Option<u64>, [&[u64]; 2], Remedy); 6] = [
+            (Some(7), [&[1, 3], &[1, 2, 3]], Remedy::RestorePeer),
+            (Some(7), [&[1, 2, 3], &[]], Remedy::ReplacePeer),
+            (Some(8), [&[1, 2, 3], &[2, 3]], Remedy::RestoreLocal),
+            (Some(8), [&[], &[1, 2, 3]], Remedy::ReplaceLocal),
+            (Some(9), [&[], &[]], Remedy::FindMajority),
+            (None, [&[], &[1, 2, 3]], Remedy::FindMajority),
+        ];
+        for (third, have_run, expected) in cases {
+            let list = |cluster_id| {
+                let have_run = have_run[usize::from(cluster_id == 8)];
+                let member = |id| Member {
+                    id,
+                    name: "n".into(),
+                    client_urls: Vec::from_iter(have_run.contains(&id).then(String::new)),
+                    ..Member::default()
+                };
+                Cluster::from_members(cluster_id, [1, 2, 3].map(member))
+            };
+            let lists = [(2, list(8))].into_iter().chain(third.map(|id| (3, list(id)))).collect();
+            let ids = ClusterIds { local: 7, remote: Some(8) };
+            let text = explain(1, &[], ids, (2, &"URL"), &lists);
+            assert_eq!(text, expected.text("the member at URL"));
         }
     }
 
@@ -220,8 +243,7 @@ mod tests {
             for (member, _) in members.iter_mut().zip(served).filter(|(_, served)| *served) {
                 member.client_urls = vec!["served".to_owned()];
             }
-            let ids = ClusterIds { local: 7, remote: Some(remote) };
-            advice_after_restore(3, &urls, ids, &"URL", &members)
+            advice_for_other_flags(&urls, &"URL", &members, remote != cluster::cluster_id([1, 2]))
         };
         for (remote, served, expected) in [
             (8, [false, false], "the member at URL was restored, and this member was not"),

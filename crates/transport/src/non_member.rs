@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::http::PeerEndpoint;
 use cluster::Version;
+use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -17,6 +18,7 @@ use crate::accept::open_socket;
 use crate::event::Caller;
 use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, RAFT_TO, SERVER_FROM, SERVER_VERSION};
 use crate::io::WriteTimeoutIo;
+use crate::response::HttpResponse;
 use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, hex, repair_source, response};
 
 /// Marks the responses of [`decline_or_donate`], which a proxy's errors would otherwise resemble.
@@ -64,43 +66,63 @@ pub async fn decline_or_donate(
     donor: Option<Arc<dyn Donor>>,
 ) -> Declined {
     let declined = OnceLock::new();
-    let handler = |request: http::Request<Incoming>, caller: Caller| {
-        let id = |name| headers::parse_id(headers::text(request.headers(), &name));
+    let handler = |head: Parts, mut body: Incoming, caller: Caller| {
+        let id = |name| headers::parse_id(headers::text(&head.headers, &name));
         declined.get_or_init(|| Declined {
-            peer_urls: headers::peer_urls(request.headers()),
+            peer_urls: headers::peer_urls(&head.headers),
             ids: match (id(SERVER_FROM), id(RAFT_TO)) {
                 (Some(from), Some(to)) => Some((from, to)),
                 _ => None,
             },
-            release: Version::parse(headers::text(request.headers(), &SERVER_VERSION)),
+            release: Version::parse(headers::text(&head.headers, &SERVER_VERSION)),
         });
-        let (head, mut body) = request.into_parts();
         let donor =
             if head.uri.path() == PeerEndpoint::Records.path() { donor.clone() } else { None };
         async move {
-            Ok::<_, Infallible>(match (response::reject_page(&head), donor) {
-                (Some(rejection), _) => rejection,
-                (None, None) => {
-                    let mut response = response::error(StatusCode::SERVICE_UNAVAILABLE, text);
-                    response
-                        .headers_mut()
-                        .insert(STARTING_HEADER, HeaderValue::from_static("true"));
-                    response
-                }
-                (None, donor) => {
+            match donor {
+                None => starting(text),
+                donor => {
                     repair_source::serve(donor, PeerEndpoint::Records, &head, &caller, &mut body)
                         .await
                 }
-            })
+            }
         }
     };
+    serve_one(socket, tls, handler).await;
+    declined.into_inner().unwrap_or_default()
+}
+
+/// The response of a process that does not run Raft yet.
+pub(crate) fn starting(text: &str) -> HttpResponse {
+    let mut response = response::error(StatusCode::SERVICE_UNAVAILABLE, text);
+    response.headers_mut().insert(STARTING_HEADER, HeaderValue::from_static("true"));
+    response
+}
+
+/// Responds to one request. `handler` gets none that comes from a web page.
+pub(crate) async fn serve_one<F: Future<Output = HttpResponse>>(
+    socket: Socket,
+    tls: Option<&Tls>,
+    handler: impl Fn(Parts, Incoming, Caller) -> F,
+) {
     let serve = async {
         let (connection, caller) = open_socket(tls, socket, tls.is_some()).await?;
         let io = TokioIo::new(WriteTimeoutIo::new(connection, DEFAULT_IO_TIMEOUT));
-        let service = service_fn(|request| handler(request, caller.clone()));
+        let service = service_fn(|request: http::Request<Incoming>| {
+            let (head, body) = request.into_parts();
+            let handling = match response::reject_page(&head) {
+                Some(rejection) => Err(rejection),
+                None => Ok(handler(head, body, caller.clone())),
+            };
+            async move {
+                Ok::<_, Infallible>(match handling {
+                    Ok(response) => response.await,
+                    Err(rejection) => rejection,
+                })
+            }
+        });
         http1::Builder::new().keep_alive(false).serve_connection(io, service).await.ok()
     };
     // If this fails, the other side retries.
     let _ = tokio::time::timeout(DEFAULT_IO_TIMEOUT, serve).await;
-    declined.into_inner().unwrap_or_default()
 }

@@ -208,7 +208,7 @@ impl Reader {
             RejectedByPeer::ClusterIdMismatch
                 if mismatch_log_limiter.try_acquire(mismatch, Instant::now().into_std()) =>
             {
-                let advice = mismatch::advice(config, url, cluster).await;
+                let advice = mismatch::advice(self.peer.shared(), self.peer.id, url, cluster).await;
                 warn!(
                     "remote-peer-id" = hex(self.peer.id),
                     "remote-peer-cluster-id" = remote_cluster_id,

@@ -1,5 +1,5 @@
-//! The scenario `restore`: an API server keeps running while its cluster is restored from a
-//! snapshot with the plain command. Its cache must end up with the restored objects.
+//! The scenario `restore`: an API server keeps running while its cluster is restored twice from one
+//! snapshot with the plain command. Its cache must end up with the restored objects both times.
 
 use std::fs;
 use std::ops::Range;
@@ -28,19 +28,23 @@ pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
     save.args(["--endpoints", &cluster.endpoint(0), "snapshot", "save"]).arg(&snapshot);
     process::succeed(&mut save, TIMEOUT)?;
 
-    for number in SAVED {
-        success(server.request("DELETE", &format!("{CONFIG_MAPS}/m{number}"), "")?)?;
-    }
-    for number in LOST {
-        success(server.request("POST", CONFIG_MAPS, &map(number, 1, 1))?)?;
-    }
-    wait_for_cache(&server, LOST, 1)?;
+    for _ in 0..2 {
+        for number in SAVED {
+            success(server.request("DELETE", &format!("{CONFIG_MAPS}/m{number}"), "")?)?;
+        }
+        for number in LOST {
+            success(server.request("POST", CONFIG_MAPS, &map(number, 1, 1))?)?;
+        }
+        wait_for_cache(&server, LOST, 1)?;
 
-    restore(setup, &mut cluster, &snapshot)?;
-    wait_for_cache(&server, SAVED, 0)?;
-    // Only a watch that runs again can bring this map into the cache.
-    success(server.request("POST", CONFIG_MAPS, &map(SAVED.end, 0, 1))?)?;
-    wait_for_cache(&server, SAVED.start..SAVED.end + 1, 0)
+        restore(setup, &mut cluster, &snapshot)?;
+        wait_for_cache(&server, SAVED, 0)?;
+        // Only a watch that runs again can bring this map into the cache.
+        success(server.request("POST", CONFIG_MAPS, &map(SAVED.end, 0, 1))?)?;
+        wait_for_cache(&server, SAVED.start..SAVED.end + 1, 0)?;
+        success(server.request("DELETE", &format!("{CONFIG_MAPS}/m{}", SAVED.end), "")?)?;
+    }
+    Ok(())
 }
 
 fn restore(setup: &Setup, cluster: &mut Cluster, snapshot: &Path) -> Result<(), String> {

@@ -48,6 +48,7 @@ mod quota_rules;
 mod readiness;
 mod redundancy;
 mod restarts;
+mod restored;
 mod settings;
 mod several_members;
 mod signals;

@@ -99,6 +99,13 @@ fn the_format_with_the_marker_of_a_backup_opens() {
 }
 
 #[test]
+fn the_format_with_the_record_of_a_restore_opens() {
+    let record = fs::read(unpack("format-6", "restored").data().join("member/restore"));
+    assert!(replica::restore::Record::parse(&record.expect("a record")).is_some());
+    check("format-6", &["stopped", "killed", "failover", "forced", "restored"]);
+}
+
+#[test]
 fn a_branch_with_a_single_child_is_reported_and_then_repaired_by_a_start() {
     for cluster_version in ["3.5", "3.7"] {
         let scratch = unpack("single-child", cluster_version);

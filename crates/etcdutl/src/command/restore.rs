@@ -3,10 +3,9 @@
 //!
 //! The database keeps its keys, leases and users, and gets new members and a bumped revision. The
 //! new WAL has one entry for each member, and a snapshot after them, so all members that are
-//! restored from one backup start in the same state. The cluster ID depends on that state, so
-//! no other member can join them.
+//! restored from one backup start in the same state. [`replica::restore`] chooses the
+//! revision and the cluster ID.
 
-mod bump;
 mod destination;
 mod set_aside;
 mod unapplied;
@@ -18,15 +17,16 @@ use api::etcdserverpb::AlarmType;
 use backend::Reader;
 use cluster::{Alarms, Cluster, InitialCluster, Member, Names};
 use cobra::Input;
-use platform::OsDisk;
+use platform::{Clock as _, OsClock, OsDisk};
+use replica::data_dir::StateFile;
+use replica::founding;
+use replica::restore::{self, Bump, Prepared};
 use replica::survey::NewerVersion;
-use replica::{founding, origin};
 
 use crate::database::{Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::snapshot_file::Backup;
 use crate::{log, progress};
-use bump::{Bump, OldRevision};
 use destination::Destination;
 
 /// The timeout for looking up all peer URLs, as in etcd.
@@ -78,11 +78,11 @@ impl Restore {
         }
         let cluster = new_cluster(input)?;
         let destination = Destination::of(input)?;
-        let bump = Bump { requested, is_alone: cluster.members().len() == 1, highest_backed_up: 0 };
+        let bump = Bump { requested, ..Bump::default() };
         Ok(Self { cluster, destination, bump, timeout: LockTimeout::of(input) })
     }
 
-    /// Makes the default bump exceed a revision that a backup store has.
+    /// Makes the bump exceed a revision that a backup store has.
     pub(super) fn exceed(&mut self, revision: i64) {
         self.bump.highest_backed_up = self.bump.highest_backed_up.max(revision);
     }
@@ -98,17 +98,23 @@ impl Restore {
         let db_path = destination.dir.database_path();
         let result = write_database(&db_path)?;
         let mut database = Database::open(&db_path, timeout)?;
-        let amount = match bump.requested {
-            Some(0) => 0,
-            _ => bump_revision(&mut database, bump, destination.old_revision())?,
+        let bump =
+            Bump { old: destination.old_data(), unix_time: OsClock::new().unix_time(), ..bump };
+        let prepared = match restore::prepare_database(&mut cluster, &mut database.backend, bump) {
+            Err(error @ restore::Error::TooLarge) => {
+                return Err(Failure::arguments(error.to_string()));
+            }
+            prepared => prepared?,
         };
+        let amount = log_bump(&prepared);
         warn_if_nospace(&database);
-        let cluster_id = origin::restored_cluster_id(cluster.id(), &database.backend.reader())?;
-        cluster.set_ids(cluster.local_id(), cluster_id);
-        founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
         // The previous commit belongs to another cluster, and does not match the new WAL.
         database.committer.repeat_commit()?;
+        if let Some(record) = prepared.record {
+            let path = destination.dir.state_path(StateFile::Restore);
+            record.save(&destination.dir).map_err(Failure::disk("write", &path))?;
+        }
         // The WAL is written last. A member rejects a database without one, so it never serves an
         // interrupted restore.
         destination.start_wal()?;
@@ -161,9 +167,11 @@ fn warn_if_nospace(database: &Database) {
 }
 
 /// Returns the amount.
-fn bump_revision(database: &mut Database, bump: Bump, old: Option<OldRevision>) -> Result<i64> {
-    let latest = mvcc::stored_revision(&database.backend.reader())?;
-    let bumped = bump.revision(latest, old)?;
+fn log_bump(&Prepared { latest, bumped, ref record }: &Prepared) -> i64 {
+    if record.is_some() {
+        log::info("the members agree on the final revision and cluster ID when they start", &[]);
+    }
+    let Some(bumped) = bumped else { return 0 };
     let amount = bumped - latest;
     let fields = [
         ("latest-revision", latest.into()),
@@ -172,8 +180,7 @@ fn bump_revision(database: &mut Database, bump: Bump, old: Option<OldRevision>) 
     ];
     log::info("bumping latest revision", &fields);
     log::info("marking revision compacted", &[("revision", bumped.into())]);
-    mvcc::bump_revision(&mut database.backend, bumped);
-    Ok(amount)
+    amount
 }
 
 fn log_member(cluster: &Cluster, member: &Member) {

@@ -411,8 +411,13 @@ fn a_bump_starts_at_the_compact_revision_if_no_record_has_it() {
     test_dir.change(DB, |backend| {
         backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, compact_key.into())
     });
-    test_dir.succeeds(&format!("{} --bump-revision 10 --mark-compacted", COMMANDS[2]));
-    assert!(test_dir.succeeds("hashkv new/member/snap/db").contains(", 510, 510"));
+    test_dir
+        .succeeds(&format!("{} --bump-revision 1000000000000000 --mark-compacted", COMMANDS[2]));
+    assert!(
+        test_dir
+            .succeeds("hashkv new/member/snap/db")
+            .contains(", 1000000000000500, 1000000000000500")
+    );
 }
 
 #[test]

@@ -6,7 +6,7 @@ use raft::Message;
 use super::{Replica, voters};
 use crate::identity::IdentityCheck;
 use crate::message::{Effect, Event};
-use crate::missed::MissedMembers;
+use crate::missed::{MissedMembers, Standing};
 
 impl Replica {
     /// Keeps a new replica out of Raft for as long as `check` demands.
@@ -26,7 +26,11 @@ impl Replica {
     pub(super) fn tick_identity_check(&mut self, out: &mut Vec<Effect>) {
         self.missed.take_if(|check| check.is_complete());
         let Some(check) = &mut self.identity else {
-            return self.missed.iter_mut().for_each(|check| check.tick(out));
+            if let Some(mut check) = self.missed.take() {
+                check.tick(self.standing(), out);
+                self.missed = Some(check);
+            }
+            return;
         };
         check.tick(self.node.progress().iter().map(|(id, _)| id), out);
         self.campaign_if_only_voter();
@@ -36,8 +40,19 @@ impl Replica {
         if let Some(check) = &mut self.identity {
             return check.admits(message, out);
         }
-        let is_leader = self.is_leader();
-        self.missed.as_mut().is_none_or(|check| check.admits(message, is_leader))
+        let Some(mut check) = self.missed.take() else { return true };
+        let is_member = self.node.progress().iter().any(|(id, _)| id == message.from);
+        let is_admitted = check.admits(message, is_member, self.standing());
+        self.missed = Some(check);
+        is_admitted
+    }
+
+    fn standing(&self) -> Standing {
+        Standing {
+            leader: self.node.basic_status().soft_state.lead,
+            is_only_voter: voters(&self.node).map(|(id, _)| id).eq([self.options.id]),
+            election_ticks: self.options.election_ticks,
+        }
     }
 
     pub(super) fn identity_allows_campaign(&self) -> bool {

@@ -336,9 +336,13 @@ fn a_member_that_has_added_another_does_not_take_it_for_a_witness() {
 
 /// The disk of a restored member of three.
 fn restored() -> MemDisk {
+    restored_among(3)
+}
+
+fn restored_among(size: u64) -> MemDisk {
     let disk = MemDisk::new();
     let files = DataDir::new(disk.clone(), "/data".as_ref(), None);
-    let mut cluster = Cluster::from_members(CLUSTER_ID, member_list(3, false));
+    let mut cluster = Cluster::from_members(CLUSTER_ID, member_list(size, false));
     cluster.set_ids(LOCAL, CLUSTER_ID);
     let (mut backend, mut committer) = crate::startup::database(&disk);
     replica::founding::prepare_database(&cluster, &mut backend).expect("prepared");
@@ -435,6 +439,36 @@ fn a_restored_member_that_lags_follows_a_leader_that_has_joined_meanwhile() {
     let mut local = Local::restored_and_running(Vec::new()).restart();
     local.receive(MessageType::Heartbeat, 3, Peer::Witness);
     assert!(local.has_sent(MessageType::HeartbeatResp));
+}
+
+#[test]
+fn the_only_voter_of_a_restored_cluster_ignores_the_other_members_of_the_former_one() {
+    for msg_type in [MessageType::Vote, MessageType::App, MessageType::Heartbeat] {
+        let mut local = Local::start(restored_among(1), 1, true);
+        for _ in 0..5 {
+            local.tick(50);
+            local.receive(msg_type, 3, Peer::Witness);
+        }
+        assert_eq!(local.sent, [], "{msg_type}");
+    }
+}
+
+#[test]
+fn a_restored_member_follows_an_unknown_leader_only_if_its_cluster_elects_none() {
+    let mut local = Local::restored_and_running(Vec::new());
+    for (ticks, responses) in [(0, 0), (100, 1)] {
+        local.tick(ticks);
+        local.sent.clear();
+        local.handle(Event::Peer(Message {
+            msg_type: MessageType::Heartbeat,
+            from: 4,
+            to: LOCAL,
+            term: 100,
+            ..Message::default()
+        }));
+        let sent = local.sent.iter().filter(|sent| **sent == MessageType::HeartbeatResp);
+        assert_eq!(sent.count(), responses);
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod pairing;
 mod repetition;
 mod replay;
 mod rescue;
+mod restore;
 mod scripts;
 mod startup;
 mod wal_reads;

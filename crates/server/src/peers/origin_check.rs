@@ -71,17 +71,18 @@ impl OriginCheck {
     }
 }
 
-/// Says which member to restore, as far as the two origins show it.
+/// Says which member is not restored, as far as the two origins show it. They do not show which of
+/// the two belongs to a majority.
 fn advice(local: Origin, remote: Origin, remote_id: u64) -> String {
-    let not_restored = if local == Origin::EMPTY {
-        "this member".to_owned()
+    let cause = if local == Origin::EMPTY {
+        "this member is not restored".to_owned()
     } else if remote == Origin::EMPTY {
-        format!("the member {}", hex(remote_id))
+        format!("the member {} is not restored", hex(remote_id))
     } else {
-        return "all members must be restored from the same snapshot or backup revision, with the same flags. Stop the one whose data is wrong, move its data directory away, and restore it like the others. If it has served, remove it and add it again instead".to_owned();
+        "the two members were restored from different data".to_owned()
     };
     format!(
-        "{not_restored} is not restored, and must be restored: stop it, move its data directory away, and restore it from the same snapshot as the others, with the same flags and the same etcdutl. If the cluster was not meant to be restored, remove the restored member and add it again instead"
+        "{cause}. Keep the members that have a leader, and remove the other one and add it again with an empty data directory. Only if the whole cluster is to return to a snapshot, which discards its later writes, stop all members, and restore them from that snapshot with the same flags and the same etcdutl"
     )
 }
 

@@ -1,5 +1,6 @@
 //! Runs the steps of [`replica::boot`] with the member's settings, and logs them.
 
+mod agreement;
 mod first_start;
 pub(crate) mod lock;
 mod restart;
@@ -32,6 +33,7 @@ pub(crate) fn load<D: Disk>(
     peers: PeerAccess<'_>,
     start_mode: &Start,
 ) -> Result<Loaded<D>, StartFailure> {
+    agreement::complete_restore(config, options, peers, start_mode)?;
     let dir = DataDir::new(backend_disk.clone(), &config.data_dir(), config.wal_dir.as_deref());
     let db_path = dir.database_path();
     let started_at = Instant::now();

@@ -143,6 +143,10 @@ fn start_transport<D: Disk>(
         standby,
         failover_detector,
         origin_check: OriginCheck::new(origin),
+        restore_report: replica::restore::report_of_running(
+            &shared.config.files(),
+            config.cluster_id,
+        ),
         files: shared.config.files(),
         emptied_peers: EmptiedPeers::new(Arc::clone(&shared.state), &shared.metrics),
     });
@@ -163,6 +167,7 @@ struct EventReceiver {
     standby: Option<Arc<StandbyContext>>,
     failover_detector: Arc<SharedDetector>,
     origin_check: OriginCheck,
+    restore_report: Option<Vec<u8>>,
     files: DataDir<OsDisk>,
     emptied_peers: Arc<EmptiedPeers>,
 }
@@ -314,6 +319,10 @@ impl Owner for EventReceiver {
 
     fn successor(&self) -> Option<u64> {
         self.failover_detector.lock().successor_id()
+    }
+
+    fn restore_report(&self) -> Option<&[u8]> {
+        self.restore_report.as_deref()
     }
 
     fn awaits_redundancy(&self) -> bool {

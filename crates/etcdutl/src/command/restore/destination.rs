@@ -7,9 +7,9 @@ use cobra::Input;
 use platform::fs::{self, DirEntry, File, Stat as _, TryLockError};
 use platform::{Disk, Open, OsDisk};
 use replica::DIR_MODE;
-use replica::data_dir::DataDir;
+use replica::data_dir::{DataDir, StateFile};
+use replica::restore::OldData;
 
-use super::bump::OldRevision;
 use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
 use crate::command::{path_flag, quoted};
 use crate::database::LockTimeout;
@@ -75,9 +75,9 @@ impl Destination {
         Ok(destination)
     }
 
-    /// The revision of the data that will be set aside, if it can be read.
-    pub(super) fn old_revision(&self) -> Option<OldRevision> {
-        self.old_data_dir.as_ref()?.revision()
+    /// The data that will be set aside.
+    pub(super) fn old_data(&self) -> OldData {
+        self.old_data_dir.as_ref().and_then(OldDataDir::read).unwrap_or_default()
     }
 
     fn check_wal_dir(&self) -> Result {
@@ -165,6 +165,8 @@ impl Drop for Destination {
             }
             return;
         }
+        // `member` itself stays if it existed before.
+        let _ = fs::remove_file(self.dir.state_path(StateFile::Restore));
         if self.has_started_wal && self.existing_wal_dir.is_some() {
             for entry in fs::read_dir(&self.dir.wal_dir).into_iter().flatten().flatten() {
                 if entry

@@ -14,9 +14,9 @@ use platform::fs::{self, DirEntry, Stat as _};
 use platform::{Disk, OsDisk};
 use replica::DIR_MODE;
 use replica::data_dir::{MEMBER, SET_ASIDE_PREFIX};
+use replica::restore::OldData;
 use replica::survey::{Access, Locked};
 
-use super::bump::OldRevision;
 use crate::command::quoted;
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -87,9 +87,9 @@ impl OldDataDir {
         self.dir.join("new")
     }
 
-    /// The revision of the old data, if it can be read.
-    pub(super) fn revision(&self) -> Option<OldRevision> {
-        OldRevision::read(self.locks.as_ref()?.survey())
+    /// Reads the old data.
+    pub(super) fn read(&self) -> Option<OldData> {
+        Some(OldData::read(self.locks.as_ref()?.survey()))
     }
 
     /// Moves the old data aside, and the restore to its place.

@@ -20,10 +20,12 @@ fn each_restore_keeps_the_data_before_it() {
     let first = test_dir.read(DB);
     // The database that is set aside may be the source.
     test_dir.succeeds(&format!(
-        "snapshot restore {DB} --skip-hash-check --set-aside --data-dir data --bump-revision 1000 --mark-compacted"
+        "snapshot restore {DB} --skip-hash-check --set-aside --data-dir data --bump-revision 1000000000000000 --mark-compacted"
     ));
     assert!(
-        test_dir.succeeds(&format!("snapshot status {DB} -w json")).contains("\"revision\":1101")
+        test_dir
+            .succeeds(&format!("snapshot status {DB} -w json"))
+            .contains("\"revision\":1000000000000101")
     );
     let corruptions = [&b""[..], b"damaged", &[0; 1 << 16]];
     for (number, corrupt) in (2..).zip(corruptions) {
@@ -87,41 +89,26 @@ fn a_member_whose_wal_may_be_elsewhere_is_not_set_aside() {
 }
 
 #[test]
-fn a_restore_does_not_reuse_the_revisions_of_the_old_data() {
+fn the_provisional_revision_of_several_members_exceeds_the_old_data() {
     let test_dir = TestDir::new("set-aside-revisions");
-    let restore = format!("{RESTORE} {PAIR}");
-    let is_refused = |flags: &str, bump: &str| {
-        let before = names(&test_dir, "data");
-        let advice = format!("all members with --bump-revision={bump}.");
-        test_dir.fails_with(&format!("{restore}{flags}"), &advice);
-        assert_eq!(names(&test_dir, "data"), before);
+    let restores_to = |flags: &str, revision: i64| {
+        test_dir.succeeds(&format!("{RESTORE} {PAIR}{flags}"));
+        let status = test_dir.succeeds(&format!("snapshot status {DB}"));
+        assert!(status.contains(&format!(", {revision}, ")), "{flags}: {status}");
     };
     // A restore that was never used can be repeated.
-    test_dir.succeeds(&restore);
-    test_dir.succeeds(&restore);
-
-    // Only the WAL has this write.
-    let put = PutRequest { key: "late".into(), ..Default::default() };
-    test_dir.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
-    is_refused("", "2000000000");
-    is_refused(" --bump-revision=1000000001", "2000000000");
-    test_dir.succeeds(&format!("{restore} --bump-revision=2000000000"));
-    is_refused("", "3000000000");
-
-    test_dir.succeeds(&format!("{restore} --bump-revision=0"));
-    assert!(test_dir.succeeds(&format!("snapshot status {DB}")).contains(", 101, 100, "));
-}
-
-#[test]
-fn without_old_data_a_restore_of_several_members_names_a_bump_beyond_earlier_ones() {
-    let test_dir = TestDir::new("earlier-restore");
-    let restore = |flags: &str| test_dir.succeeds(&format!("snapshot restore backup.db {flags}"));
-    let log = restore(&format!("--data-dir first {PAIR}"));
-    let advised = log.split_once("with the same --bump-revision=").expect("a warning").1;
-    let bump: i64 = advised.lines().next().expect("a line").parse().expect("a number");
-    assert!(bump > 2 * mvcc::DEFAULT_BUMP, "{log}");
-    for flags in [&format!("--data-dir second {PAIR} --bump-revision={bump}"), "--data-dir alone"] {
-        assert!(!restore(flags).contains("reuses revisions"), "{flags}");
+    restores_to("", 1_000_000_101);
+    restores_to("", 1_000_000_101);
+    for (flags, revision) in [
+        ("", 2_000_000_101),
+        (" --bump-revision=2000000001", 3_000_000_101),
+        (" --bump-revision=3000000002", 3_000_000_103),
+        (" --bump-revision=0", 101),
+    ] {
+        // Only the WAL has this write.
+        let put = PutRequest { key: "late".into(), ..Default::default() };
+        test_dir.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
+        restores_to(flags, revision);
     }
 }
 

@@ -1,0 +1,106 @@
+//! Tests of members that are restored from one snapshot.
+
+use std::fs;
+use std::process::Command;
+
+use testkit::etcd::{Cluster, Server};
+use testkit::process::output_of;
+use testkit::{initial_cluster, program};
+
+const SNAPSHOT: &str = "snapshot.db";
+
+fn run(command: &mut Command) {
+    let output = output_of(command);
+    assert_eq!(output.code, 0, "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Three members that have saved a snapshot with the key `saved`.
+fn with_snapshot(name: &str, flags: &[&'static str]) -> Cluster {
+    let cluster = Cluster::start(name, 3, flags);
+    cluster.put(0, "saved");
+    cluster.agree();
+    let mut save = Command::new(program("etcdctl"));
+    save.args(["--endpoints", &cluster.endpoint(0), "snapshot", "save"]);
+    run(save.arg(cluster.scratch.join(SNAPSHOT)));
+    cluster
+}
+
+/// Restores members into empty directories.
+fn restore(cluster: &mut Cluster, indexes: &[usize]) {
+    let places = [0, 1, 2].map(|index| cluster.place(index));
+    for &index in indexes {
+        drop(cluster.try_take(index).map(Server::kill));
+        let place = &places[index];
+        fs::remove_dir_all(place.data()).expect("a directory");
+        let mut restore = Command::new(program("etcdutl"));
+        restore.args(["snapshot", "restore"]).arg(cluster.scratch.join(SNAPSHOT));
+        restore.args(["--name", &place.name(), "--initial-cluster", &initial_cluster(&places)]);
+        restore.args(["--initial-advertise-peer-urls", &place.peer_url()]);
+        run(restore.arg("--data-dir").arg(place.data()));
+    }
+}
+
+fn start(cluster: &mut Cluster, indexes: &[usize]) {
+    cluster
+        .start_together(indexes.iter().copied(), |cluster, index| cluster.launch(index, 3, "new"));
+}
+
+fn revision(cluster: &Cluster, index: usize) -> i64 {
+    cluster.server(index).client().all().expect("a read").0
+}
+
+fn has(cluster: &Cluster, index: usize, key: &str) -> bool {
+    cluster.server(index).client().get(key.as_bytes()).expect("a read").is_some()
+}
+
+#[test]
+fn each_restore_of_one_snapshot_exceeds_the_earlier_ones_also_beside_a_missed_member() {
+    let mut cluster = with_snapshot("restore-twice", &["--self-heal"]);
+    for restored in [&[0, 1, 2][..], &[0, 1]] {
+        cluster.put(0, "lost");
+        cluster.agree();
+        let seen = revision(&cluster, 0);
+        restore(&mut cluster, restored);
+        start(&mut cluster, restored);
+        assert!(revision(&cluster, 1) > seen);
+        assert!(has(&cluster, 1, "saved") && !has(&cluster, 1, "lost"));
+    }
+    cluster.server_mut(2).wait_for_text("cluster ID mismatch");
+    restore(&mut cluster, &[2]);
+    start(&mut cluster, &[2]);
+    assert_eq!(revision(&cluster, 2), revision(&cluster, 0));
+}
+
+#[test]
+fn members_that_have_never_run_together_are_a_majority() {
+    let mut cluster = with_snapshot("restore-late", &[]);
+    restore(&mut cluster, &[0, 1, 2]);
+    start(&mut cluster, &[0, 1]);
+    cluster.stop(1);
+    start(&mut cluster, &[2]);
+    cluster.put(2, "acknowledged");
+    drop(cluster.take(0).kill());
+    start(&mut cluster, &[1]);
+    assert!(has(&cluster, 1, "acknowledged"));
+}
+
+#[test]
+fn a_member_that_is_restored_beside_a_majority_asks_to_be_replaced() {
+    let mut cluster = with_snapshot("restore-one", &[]);
+    restore(&mut cluster, &[2]);
+    let mut restored = cluster.launch(2, 3, "new").start_waiting();
+    restored.wait_for_text("Replace this member");
+    cluster.put(0, "later");
+    restored.terminate();
+}
+
+#[test]
+fn members_that_were_restored_without_a_record_keep_their_revision() {
+    let mut cluster = with_snapshot("restore-no-record", &[]);
+    let saved = revision(&cluster, 0);
+    restore(&mut cluster, &[0, 1, 2]);
+    fs::remove_file(cluster.data(0).join("member/restore")).expect("a record");
+    start(&mut cluster, &[0, 1]);
+    start(&mut cluster, &[2]);
+    assert_eq!(revision(&cluster, 2), saved + 1_000_000_000);
+}
