@@ -69,6 +69,7 @@ pub fn missing_events(
 ) -> Vec<&'static str> {
     let kinds = KINDS.iter().map(|(_, name)| *name);
     let all: Vec<_> = match options {
+        Options { has_restores: true, .. } => crate::restores::EVENTS.into(),
         Options { has_operator_errors: true, .. } => operator_errors::EVENTS.into(),
         Options { is_long: true, .. } => kinds
             .chain(DATA_LOSS_EVENTS)

@@ -44,6 +44,7 @@ pub mod process;
 pub mod queue;
 pub mod relay;
 mod request_id;
+mod restores;
 pub mod rng;
 pub mod write_path;
 

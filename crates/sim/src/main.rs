@@ -93,6 +93,9 @@ fn repro_command(options: &Options, seed: u64, run: &run::Options) -> String {
     if run.has_operator_errors {
         line.push_str(" --mistakes");
     }
+    if run.has_restores {
+        line.push_str(" --restores");
+    }
     if !run.has_idle_phase {
         line.push_str(" --no-rest");
     }

@@ -9,7 +9,7 @@ use sim::run;
 pub(crate) const USAGE: &str =
     "usage: sim [--seed S] [--seeds N] [--first-seed F] [--minutes M] [--threads T]
            [--traces] [--first-failure] [--story] [--shrink] [--faults LIST] [--calls LIST] [--no-rest] [--long]
-           [--known-bug NAME] [--quiet-hour] [--features LIST] [--with LIST] [--mistakes]
+           [--known-bug NAME] [--quiet-hour] [--features LIST] [--with LIST] [--mistakes] [--restores]
   --seed S         run one seed, and print its checksum
   --seeds N        run N seeds (100), from the first on
   --first-seed F   start at seed F (1)
@@ -28,6 +28,7 @@ pub(crate) const USAGE: &str =
                    self-heal,join,auto-free,prefix-quotas,standbys,backups,held-version,etcd-member
   --with LIST      these features in addition
   --mistakes       short runs with an operator's mistakes, each with self-healing and without
+  --restores       sequences of restores and forced starts
   --quiet-hour     measure the CPU cost of simulating three idle members for an hour
   --known-bug NAME reintroduce a bug; only in the builds of `cargo xtask sim` and of the tests";
 
@@ -85,6 +86,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             "--features" => options.run.features = Some(features(value()?)?),
             "--with" => options.run.extra_features = features(value()?)?,
             "--mistakes" => options.run.has_operator_errors = true,
+            "--restores" => options.run.has_restores = true,
             "--shrink" => options.should_shrink = true,
             "--faults" => options.run.mask.faults = Some(list(value()?)?),
             "--calls" => options.run.mask.calls = Some(list(value()?)?),

@@ -83,6 +83,8 @@ pub struct Options {
     pub extra_features: Features,
     /// Whether the plans are those of [`Plan::with_operator_errors`], each with a control run.
     pub has_operator_errors: bool,
+    /// Whether the run is a sequence of restores and forced starts, which has no plan.
+    pub has_restores: bool,
 }
 
 impl Default for Options {
@@ -95,6 +97,7 @@ impl Default for Options {
             features: None,
             extra_features: Features::default(),
             has_operator_errors: false,
+            has_restores: false,
         }
     }
 }
@@ -130,6 +133,9 @@ impl Report {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
+    if options.has_restores {
+        return crate::restores::run(seed, options);
+    }
     if options.has_operator_errors {
         return crate::operator_errors::run(seed, options);
     }

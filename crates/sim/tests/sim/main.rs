@@ -9,6 +9,7 @@ mod features;
 mod healing;
 mod leader_changes;
 mod operator_errors;
+mod restores;
 mod seeds;
 mod space;
 mod standby;
