@@ -85,6 +85,18 @@ fn members_that_have_never_run_together_are_a_majority() {
 }
 
 #[test]
+fn empty_members_with_self_healing_copy_the_only_restored_one() {
+    let mut cluster = with_snapshot("restore-copied", &["--self-heal"]);
+    for index in [1, 2] {
+        drop(cluster.take(index).kill());
+        fs::remove_dir_all(cluster.data(index)).expect("a directory");
+    }
+    restore(&mut cluster, &[0]);
+    start(&mut cluster, &[0, 1, 2]);
+    assert!((0..3).all(|index| has(&cluster, index, "saved")));
+}
+
+#[test]
 fn a_member_that_is_restored_beside_a_majority_asks_to_be_replaced() {
     let mut cluster = with_snapshot("restore-one", &[]);
     restore(&mut cluster, &[2]);

@@ -13,7 +13,8 @@
 //!
 //! A peer that runs with the provisional cluster ID and reports no record is etcd, or another
 //! release that does not agree. It counts as having promised every ballot, and as accepting only
-//! the provisional outcome.
+//! the provisional outcome. An empty peer with self-healing waits to copy the restored data. If all
+//! other voters are empty, the restored members need no majority.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,6 +39,8 @@ pub enum Answer {
     Waiting(Record),
     /// It runs with this member list, and may have reported a record.
     Running(Box<Cluster>, Option<Record>),
+    /// It has no data, and waits for self-healing to get some.
+    Empty,
 }
 
 /// A peer that has other data, or belongs to another cluster.
@@ -110,7 +113,7 @@ impl Agreement {
             return notices;
         }
         self.answers.retain(|_, (_, at)| now.saturating_sub(*at) <= 2 * self.limits.request());
-        let has_quorum = self.is_majority(self.waiting().count() + self.provisional_peers());
+        let has_quorum = self.is_quorum(self.waiting().count() + self.provisional_peers());
         let is_ready = has_quorum || self.chosen().is_some();
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(now));
         self.promise(now, has_quorum);
@@ -158,7 +161,7 @@ impl Agreement {
         let proposals = promisers().filter_map(|record| self.accepted_by(record));
         let highest = proposals.max_by_key(|proposal| proposal.ballot);
         let may_propose = ballot.proposer == self.record.member_id
-            && self.is_majority(promisers().count() + self.provisional_peers());
+            && self.is_quorum(promisers().count() + self.provisional_peers());
         let outcome = match highest {
             Some(proposal) if proposal.ballot == ballot || may_propose => proposal.outcome.clone(),
             None if may_propose && self.provisional_peers() > 0 => {
@@ -186,7 +189,7 @@ impl Agreement {
         let has_majority = |proposal: &&Proposal| {
             let is_provisional = proposal.outcome.cluster_id == self.record.provisional_cluster_id;
             let others = if is_provisional { self.provisional_peers() } else { 0 };
-            self.is_majority(proposals().filter(|other| other == proposal).count() + others)
+            self.is_quorum(proposals().filter(|other| other == proposal).count() + others)
         };
         proposals().find(has_majority).map(|proposal| proposal.outcome.clone())
     }
@@ -233,6 +236,15 @@ impl Agreement {
 
     fn is_majority(&self, count: usize) -> bool {
         is_majority(count, self.voters)
+    }
+
+    /// Whether so many members can decide.
+    fn is_quorum(&self, count: usize) -> bool {
+        self.is_majority(count) || count + self.empty_peers() == self.voters
+    }
+
+    fn empty_peers(&self) -> usize {
+        self.answers.values().filter(|(answer, _)| matches!(answer, Answer::Empty)).count()
     }
 
     /// The undecided members that have the same data. The first is this one.
@@ -325,7 +337,7 @@ impl Agreement {
         let conflicts =
             self.answers.keys().filter_map(|peer| Some((*peer, self.other_side(*peer)?)));
         let conflicts: Vec<_> = conflicts.collect();
-        let agreeing = 1 + self.answers.len() - conflicts.len();
+        let agreeing = 1 + self.answers.len() - conflicts.len() - self.empty_peers();
         let local = Side { is_majority: self.is_majority(agreeing), has_seen_other_run: false };
         for (peer, remote) in conflicts {
             let remedy = Remedy::of(local, remote);
@@ -338,6 +350,7 @@ impl Agreement {
     /// The side of a peer with which this member cannot form a cluster.
     fn other_side(&self, peer: u64) -> Option<Side> {
         match &self.answers[&peer].0 {
+            Answer::Empty => None,
             Answer::Waiting(record) if record.data == self.record.data => None,
             Answer::Waiting(record) => {
                 let has_its_data = |(answer, _): &&(Answer, Duration)| matches!(answer, Answer::Waiting(it) | Answer::Running(_, Some(it)) if it.data == record.data);

@@ -235,6 +235,14 @@ fn beside_etcd_the_provisional_revision_stands() {
 }
 
 #[test]
+fn a_restored_minority_decides_only_if_all_others_wait_to_copy_its_data() {
+    let disk = restored(1, NOW);
+    assert!(!exchange(&[(&disk, NOW)], &[(2, Answer::Empty)])[0].pending.is_decided());
+    let (_, revision) = agree(&[(&disk, NOW)], &[(2, Answer::Empty), (3, Answer::Empty)]);
+    assert!(is_about(revision, NOW));
+}
+
+#[test]
 fn after_any_crash_the_files_have_the_revision_of_their_cluster_id() {
     let decided = restored(1, NOW);
     let provisional = stored(&decided);

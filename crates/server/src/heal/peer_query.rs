@@ -16,16 +16,13 @@ use replica::TimeLimits;
 use tokio::time::timeout;
 use transport::{Call, Download, PeerUrl, SUCCESSOR_HEADER, Tls};
 
-use crate::peers::http_client::{HashError, PeerHttpClient, PeerHttpError, expect_status};
+use crate::peers::http_client::{
+    HashError, JOINING_MESSAGE, NO_DATA_MESSAGE, PeerHttpClient, PeerHttpError, expect_status,
+};
 
 /// The revision of the first write.
 const FIRST_WRITE_REVISION: i64 = 2;
 
-/// The 503 response of an initial member that has no data yet. The other initial members recognise
-/// it by this message.
-pub(super) const NO_DATA_MESSAGE: &str = "this member has no data and waits for the other founders";
-/// The 503 response of any other member that does not know its cluster.
-pub(super) const JOINING_MESSAGE: &str = "this member waits to join";
 /// The response of a member that knows its cluster, but has no usable data.
 pub(super) const HEALING_MESSAGE: &str = "this member waits to heal";
 /// Why a URL has no `/members` endpoint.

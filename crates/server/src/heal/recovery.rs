@@ -20,10 +20,9 @@ use tracing::{info, warn};
 use transport::{Declined, Donor, Tls};
 
 use super::donor::DataSnapshot;
-use super::peer_query::{
-    HEALING_MESSAGE, HashTarget, JOINING_MESSAGE, NO_DATA_MESSAGE, PeerQuerier, QueryResults,
-};
+use super::peer_query::{HEALING_MESSAGE, HashTarget, PeerQuerier, QueryResults};
 use super::{disk_error, log_repaired_pages};
+use crate::peers::http_client::{JOINING_MESSAGE, NO_DATA_MESSAGE};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
 use crate::ports::peer_port::PeerPort;

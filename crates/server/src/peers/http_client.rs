@@ -17,6 +17,11 @@ use transport::{
 
 use super::hedging::hedged_request;
 
+/// The 503 response of an initial member that has no data yet. The other initial members recognise
+/// it by this message.
+pub(crate) const NO_DATA_MESSAGE: &str = "this member has no data and waits for the other founders";
+/// The 503 response of any other member that does not know its cluster.
+pub(crate) const JOINING_MESSAGE: &str = "this member waits to join";
 const CLUSTER_ID_HEADER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 /// The minimum hashing throughput expected of a member, in bytes per second.
 const HASH_BYTES_PER_SEC_MIN: u64 = 20 << 20;

@@ -16,7 +16,9 @@ use transport::RestoreCall;
 use super::lock;
 use crate::Config;
 use crate::peers::hedging::hedged_request;
-use crate::peers::http_client::{PeerHttpClient, read_members};
+use crate::peers::http_client::{
+    JOINING_MESSAGE, NO_DATA_MESSAGE, PeerHttpClient, PeerHttpError, read_members,
+};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::shared::spawn::new_runtime;
 use crate::start::failure::StartFailure;
@@ -150,6 +152,11 @@ async fn ask(client: &PeerHttpClient, url: &str, report: &[u8]) -> Result<Answer
     let record = response.restore_report().and_then(|bytes| Record::parse(&bytes));
     match read_members(response) {
         Ok(list) => Ok(Answer::Running(Box::new(list), record)),
+        Err(PeerHttpError::Status { status: 503, body })
+            if [NO_DATA_MESSAGE, JOINING_MESSAGE].contains(&body.as_str()) =>
+        {
+            Ok(Answer::Empty)
+        }
         Err(_) => record.map(Answer::Waiting).ok_or(()),
     }
 }
