@@ -46,7 +46,8 @@ fn lose_volumes_and_restore(ns: &Namespace, page: &mut Page, access: &ClientConf
     restore::wait_for_backup(ns, &keys, &get)?;
     ns.lose_volumes(&[1, 2].map(pod))?;
     fail_restore_job(ns, page)?;
-    restore::members(ns, page, "restore.at=latest,restore.timeline=1", access, &keys)?;
+    let cluster =
+        restore::members(ns, page, "restore.at=latest,restore.timeline=1", access, &keys)?;
     ensure(
         first_data_dir(ns)?.join("set-aside-1/member/snap/db").exists(),
         "the old data is gone",

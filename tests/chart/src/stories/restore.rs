@@ -25,13 +25,14 @@ pub(super) fn wait_for_backup(ns: &Namespace, keys: &BTreeSet<String>, get: &str
 }
 
 /// Restores three members with these values of `restore`, and checks that each has the keys.
+/// Returns the id of the new cluster.
 pub(super) fn members(
     ns: &Namespace,
     page: &mut Page,
     values: &str,
     access: &ClientConfig,
     keys: &BTreeSet<String>,
-) -> Result {
+) -> Result<u64> {
     ns.run_doc_section(page, STOP, &[])?;
     ns.run_doc_section(page, RUN_JOB, &[(LATEST, values)])?;
     ensure(ns.run_doc_section(page, START_OTHERS, &[]).is_err(), "step 4 runs without step 3")?;
@@ -40,5 +41,7 @@ pub(super) fn members(
     ns.run_doc_section(page, START_OTHERS, &[])?;
     access.expect_cluster(3)?;
     ensure(access.keys(2)?.is_superset(keys), "the restored cluster lacks keys")?;
-    ns.shell(&format!("kubectl rollout status deployment/{BACKUP}")).map(drop)
+    ns.shell(&format!("kubectl rollout status deployment/{BACKUP}"))?;
+    let members = access.call(0, async |client| client.member_list().await)?;
+    Ok(members.header.unwrap_or_default().cluster_id)
 }
