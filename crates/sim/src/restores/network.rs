@@ -232,6 +232,8 @@ impl Site {
     fn deliver(&mut self, Packet { from, to, incarnation, content }: Packet) -> Checked {
         let is_cut = self.cuts.contains(&(from, to));
         let is_awaited = self.machines[to].incarnation == incarnation;
+        let sender = &self.machines[from];
+        let has_sender_ended = sender.is_down() || sender.incarnation != incarnation;
         let response = match content {
             Content::Raft(request) => {
                 let peer = request.message.to;
@@ -242,7 +244,8 @@ impl Site {
                 is_snapshot
                     .then(|| Content::Event(Box::new(Event::SnapshotSent { to: peer, status })))
             }
-            Content::Query(..) if is_cut => None,
+            // Its handshakes need a sender that still runs.
+            Content::Query(..) if is_cut || has_sender_ended => None,
             Content::Query(peer, report) => {
                 self.answer(to, &report)?.map(|answer| Content::Answer(peer, Box::new(answer)))
             }
