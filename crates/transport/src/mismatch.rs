@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_advice_leaves_a_majority_alone() {
         // The cluster of the member 3, and the members that have run in the clusters 7 and 8.
-        let cases: [(Option<u64>, [&[u64]; 2], Remedy); 6] = [
+        let cases: [(_, [&[u64]; 2], _); 6] = [
             (Some(7), [&[1, 3], &[1, 2, 3]], Remedy::RestorePeer),
             (Some(7), [&[1, 2, 3], &[]], Remedy::ReplacePeer),
             (Some(8), [&[1, 2, 3], &[2, 3]], Remedy::RestoreLocal),

@@ -62,7 +62,7 @@ impl Replica {
         let changed_at = if self.is_leader() {
             self.users_changed_at().filter(|_| self.leadership.term == term)
         } else {
-            Some(self.leaders_users.changed_at).filter(|_| self.leaders_users.term == term)
+            (self.leaders_users.term == term).then_some(self.leaders_users.changed_at)
         };
         changed_at.is_some_and(|changed_at| changed_at <= checked_at)
     }

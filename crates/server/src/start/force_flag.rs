@@ -194,7 +194,7 @@ async fn answer_of(
         }
     };
     loop {
-        if let Ok(cluster_id) = hedged_request(&peer.peer_urls, |url| query(url)).await {
+        if let Ok(cluster_id) = hedged_request(&peer.peer_urls, &query).await {
             return Answer { from: peer.id, cluster_id };
         }
         sleep(RETRY_INTERVAL).await;
