@@ -82,7 +82,8 @@ pub enum Blocker {
     Unasked,
     /// The member does not know its cluster, and the responses show several.
     #[error(
-        "this member has no data, and its peers are in two clusters, as after a takeover or a restore. It joins neither. Correct \
+        "this member has no data, and its peers are in two clusters, as after a takeover or a restore. It joins neither. If the \
+         whole cluster is to return to a snapshot, stop the members that still have the old data. Otherwise correct \
          --initial-cluster so that it names only members of the right cluster. If that cluster still lists members that have \
          left for the other, remove them with `etcdctl member remove`"
     )]
