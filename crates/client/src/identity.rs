@@ -45,6 +45,8 @@ struct AuthState {
     auth_attempts: u64,
     /// The attempts up to this number were those of earlier users, so their results do not apply.
     obsolete_attempts: u64,
+    /// How often the credentials have been replaced.
+    user_changes: u64,
     /// A lock for each list of endpoints. With only one, a call to a single member that hangs would
     /// block the calls to all others.
     auth_locks: BTreeMap<Vec<String>, Weak<AuthLock>>,
@@ -84,6 +86,7 @@ impl Identity {
             issued_at: None,
             auth_attempts: 0,
             obsolete_attempts: 0,
+            user_changes: 0,
             auth_locks: BTreeMap::new(),
         };
         Self { state: Mutex::new(state) }
@@ -170,6 +173,11 @@ impl Caller {
         self.refresh_token(token.as_ref()).await
     }
 
+    /// How often [`Caller::change_user`] has succeeded.
+    pub(crate) fn user_changes(&self) -> u64 {
+        self.identity().state().user_changes
+    }
+
     /// Authenticates as another user, who replaces the current one if that succeeds. Returns
     /// whether authentication is on.
     pub(crate) async fn change_user(&self, name: String, password: String) -> Result<bool> {
@@ -179,6 +187,7 @@ impl Caller {
         let mut state = self.identity().state();
         state.credentials = Some(Credentials::Password { name, password });
         state.obsolete_attempts = state.auth_attempts;
+        state.user_changes += 1;
         state.set_token(token);
         Ok(is_auth_enabled)
     }

@@ -265,6 +265,8 @@ enum StreamEnd {
     Dropped,
     /// There are no watchers left.
     Idle,
+    /// A watcher was denied under credentials that the client has replaced since.
+    UserChanged,
     Broken {
         error: Error,
         /// Whether any response arrived on the stream, which resets the backoff.
@@ -287,7 +289,7 @@ async fn run(
         let (error, has_response) =
             match serve(&caller, &options, &mut watches, &mut commands).await {
                 StreamEnd::Dropped => return,
-                StreamEnd::Idle => {
+                StreamEnd::Idle | StreamEnd::UserChanged => {
                     watches.on_stream_end();
                     continue;
                 }
@@ -318,6 +320,10 @@ async fn serve(
     commands: &mut mpsc::UnboundedReceiver<Command>,
 ) -> StreamEnd {
     let (requests, receiver) = mpsc::unbounded_channel::<WatchRequest>();
+    let user_changes = caller.user_changes();
+    let is_former_user_denied = |error: &Error| {
+        error.is(api::Error::PermissionDenied) && caller.user_changes() != user_changes
+    };
     let opening = caller.streaming(options, WATCH, receiver);
     let mut opening = std::pin::pin!(opening);
     let mut responses: Option<ResponseStream<pb::WatchResponse>> = None;
@@ -348,10 +354,13 @@ async fn serve(
         match response {
             Ok(Some(response)) => {
                 has_response = true;
-                if let Err(error) =
-                    watches.handle_response(response, |error| caller.should_refresh_token(error))
-                {
-                    return StreamEnd::Broken { error, has_response };
+                let needs_new_token = |error: &Error| {
+                    is_former_user_denied(error) || caller.should_refresh_token(error)
+                };
+                match watches.handle_response(response, needs_new_token) {
+                    Ok(()) => {}
+                    Err(error) if is_former_user_denied(&error) => return StreamEnd::UserChanged,
+                    Err(error) => return StreamEnd::Broken { error, has_response },
                 }
             }
             Ok(None) => {
