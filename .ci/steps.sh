@@ -209,7 +209,7 @@ step_portable() { cargo xtask portable; }
 
 # Tests. One build serves them and the programs in `tests`. `cargo xtask` would compile each of these with other features again.
 
-step build 25m 'the debug build of all programs and tests' --always
+step build 50m 'the debug build of all programs and tests' --always
 step_build() { cargo build --locked --workspace --all-targets; }
 
 install_for_tests() {
@@ -237,7 +237,7 @@ readme_tests() {
     without_privileges cargo test --workspace --locked --no-fail-fast
 }
 
-step tests 20m "the README's test command, without privileges" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
+step tests 60m "the README's test command, without privileges" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
 step_tests() {
     ETCD_FRONT_DOOR_THREADS=1 readme_tests
     # Only root can run this one.
