@@ -104,8 +104,8 @@ impl Client {
 
     /// Changes the user of the client, for all clones. An application needs this to continue after
     /// its password has changed. Returns whether authentication is enabled in the cluster; if not,
-    /// the client authenticates once it is. Watchers that the cluster denies to the previous user or
-    /// password go on as the new one, without a gap.
+    /// the client authenticates once it is. Watchers that the cluster denies to the previous user
+    /// or password go on as the new one, without a gap.
     ///
     /// If authentication fails or the future is dropped, the client keeps its previous user.
     pub async fn change_user(

@@ -266,7 +266,8 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
         export ETCDCTL_ENDPOINTS=https://10.0.0.1:2379
         etcdctl settings set warning-apply-duration=1us"
     ))?;
-    let reads = "for n in 1 2 3 4 5; do
+    // The reads must outweigh the backup, which may be taking a base.
+    let reads = "for n in $(seq 20); do
         sudo etcdctl --endpoints https://10.0.0.1:2379 --cacert /etc/etcd/ca.crt --cert /etc/etcd/member.crt \
             --key /etc/etcd/member.key get /reports/daily/ --prefix > /dev/null
     done";
