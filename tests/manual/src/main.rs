@@ -61,7 +61,7 @@ fn main() -> ExitCode {
 struct Options {
     /// The path of the server.
     quorate: Option<PathBuf>,
-    /// Parts of the names of the steps to run; all run if there is none.
+    /// A step runs if its name contains one of these texts. If the list is empty, all steps run.
     steps: Vec<String>,
 }
 

@@ -63,7 +63,8 @@ fn tls(values: &Values) -> Option<tls::Options> {
     if is_plaintext { None } else { Some(options) }
 }
 
-/// As in etcd, half a login is none.
+/// Returns the login for the discovery cluster. As in etcd, a user without a password is ignored,
+/// and so is a password without a user.
 fn credentials(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Option<DiscoveryLogin> {
     if let Some(token) = values.get(&table::DISCOVERY_AUTH_TOKEN) {
         return Some(DiscoveryLogin::Token(token));

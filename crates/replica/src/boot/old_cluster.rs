@@ -12,8 +12,8 @@ use crate::pairing::is_written_by_etcd;
 use crate::survey::{Continuation, Refusal, applied_index};
 
 impl<D: Disk> Prepared<D> {
-    /// The member's cluster, if it has other members that may run etcd 3.4 or older. There is none
-    /// once this server has run on the directory, since it has then asked them.
+    /// Returns the member's cluster if its peers may run etcd 3.4 or older. Returns `None` if this
+    /// server has run on the directory before, because that start has checked their releases.
     ///
     /// # Errors
     /// If the database or the snapshot cannot be read.

@@ -177,8 +177,9 @@ impl Client {
         self.find_contender(created_before(prefix, revision)).await
     }
 
-    /// Whether a contender with this prefix was created before this revision. Once there is none,
-    /// there never is one again, so a member that has the revision need not ask a quorum.
+    /// Whether a contender with this prefix, created before `revision`, still exists. Later keys
+    /// have higher revisions, so a member that has applied `revision` and finds no such contender
+    /// need not ask a quorum.
     pub(super) async fn has_predecessor(&self, prefix: &Bytes, revision: i64) -> Result<bool> {
         let local = self.find_contender(serializable(&created_before(prefix, revision))).await;
         if local.is_ok_and(|found| found.kv.is_none() && found.header.revision >= revision) {

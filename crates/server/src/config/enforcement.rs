@@ -44,8 +44,8 @@ const PEERS: Flags = Flags {
 };
 
 impl Config {
-    /// Runs the startup checks that each restriction of who may connect would take effect. This
-    /// reads no file.
+    /// Checks that the member can enforce each setting that restricts who may connect, such as
+    /// `--client-cert-auth`. The check reads no file.
     ///
     /// # Errors
     /// Names a setting that would be ignored, and what to change.
