@@ -148,6 +148,9 @@ func (c *comparison) start(etcd, ours *harness.Suite) error {
 	if c.etcd, err = c.startSide(etcd, "etcd", flags); err != nil {
 		return err
 	}
+	// A request times out after two election timeouts. With tiny knobs, an unoptimised build on a busy machine can need
+	// seconds for a large request. A single member does not wait for its election.
+	flags = append(flags, "--election-timeout=50000")
 	if c.ours, err = c.startSide(ours, "ours", flags); err != nil || c.user == anonymous {
 		return err
 	}

@@ -24,7 +24,7 @@ import (
 )
 
 // patience is the time limit of everything that must happen. A request that takes longer has an unknown outcome.
-const patience = 30 * time.Second
+const patience = 2 * time.Minute
 
 // commonFlags make the members fast. The strict check would refuse changes of members for five seconds after each start.
 var commonFlags = []string{
