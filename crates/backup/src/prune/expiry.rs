@@ -35,6 +35,8 @@ pub(crate) async fn expire(
             object_ranges.push(ObjectRange::new(kind, *daily_only_before..=last).ending_at(cutoff));
         }
     }
+    let object_ranges =
+        Vec::from_iter(object_ranges.into_iter().flat_map(ObjectRange::sorted_parts));
     let expired = head.load_ranges(store, &object_ranges).await?;
     let mut plans = PrunePlans::default();
     let anchor = plans.add_history(&[&expired], retention, now).await?;

@@ -19,6 +19,8 @@ use crate::{Nanos, Result, TimelineId};
 /// The names in the first page of a range that may end early. Each further page is twice as long.
 const PAGE_KEYS_MIN: usize = 16;
 const PAGE_KEYS_MAX: usize = 1000;
+/// The lowest revision that is longer than the padding of names.
+const UNPADDED_REVISION_MIN: i64 = 1_000_000_000_000;
 
 /// The backend that lists the objects of a store.
 #[derive(Debug)]
@@ -68,6 +70,23 @@ impl ObjectRange {
 
     pub(crate) fn ending_at(self, time: Nanos) -> Self {
         Self { end_time: Some(time), ..self }
+    }
+
+    /// Splits the range where revisions gain a digit, so that the names of each part sort as
+    /// numbers. It leaves out revisions below a tenth of the last, whose names would sort among the
+    /// longer ones. No timeline spans that many, because a restore begins a new one.
+    pub(crate) fn sorted_parts(self) -> Vec<Self> {
+        let first = *self.revisions.start();
+        let last = *self.revisions.end();
+        if last < UNPADDED_REVISION_MIN {
+            return vec![self];
+        }
+        let boundary = 10_i64.pow(last.ilog10());
+        [first.max(last / 10 + 1)..=boundary - 1, first.max(boundary)..=last]
+            .into_iter()
+            .filter(|revisions| !revisions.is_empty())
+            .map(|revisions| Self { revisions, ..self.clone() })
+            .collect()
     }
 
     pub(super) fn contains(&self, name: ObjectName) -> bool {
@@ -235,5 +254,22 @@ impl Store {
             return Ok(sorter);
         }
         self.run_blocking(move |_| sorter.extend(entries).map(|()| sorter)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_of_a_range_are_sorted_and_hold_each_revision_of_a_timeline_once() {
+        for last in [5, 999_999_999_999, 1_000_000_000_007, 6_400_000_000_000, 10_i64.pow(13)] {
+            let parts = ObjectRange::new(ObjectKind::Segment, 0..=last).sorted_parts();
+            assert!(parts.iter().all(|part| part.first_digits().is_some()), "{parts:?}");
+            for revision in [last / 10 + 1, last / 2, last - 1, last] {
+                let holders = parts.iter().filter(|part| part.revisions.contains(&revision));
+                assert_eq!(holders.count(), 1, "{revision} in {parts:?}");
+            }
+        }
     }
 }
