@@ -8,6 +8,7 @@ pub(crate) mod failure;
 pub(crate) mod force_flag;
 mod join;
 pub(crate) mod old_peers;
+pub(crate) mod peer_access;
 pub(crate) mod resolve;
 pub(crate) mod restore;
 pub(crate) mod systemd_report;

@@ -24,7 +24,7 @@ use crate::shared::Shared;
 use crate::standby::SharedDetector;
 use crate::start::data_dir::{self, Loaded};
 use crate::start::failure::StartFailure;
-use crate::start::old_peers::PeerAccess;
+use crate::start::peer_access::PeerAccess;
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
 use crate::storage::disk_guard::DiskGuard;

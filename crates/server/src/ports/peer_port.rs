@@ -85,12 +85,12 @@ impl PeerPort {
     }
 
     /// Like [`PeerPort::accept`], but only while `work` runs. The port stays bound afterwards.
-    pub(crate) fn accept_while(
+    pub(crate) fn accept_while<T>(
         &self,
         limit: &ConnectionLimit,
         serve: impl Fn(transport::Socket, PeerPermit, bool) + Send,
-        work: impl FnOnce(),
-    ) -> Result<(), LaunchError> {
+        work: impl FnOnce() -> T,
+    ) -> Result<T, LaunchError> {
         let stopper = Stopper::new().map_err(LaunchError::resources)?;
         thread::scope(|scope| {
             let accept = || self.accept_until_stopped(limit, &stopper, serve);
@@ -99,8 +99,7 @@ impl PeerPort {
             // The scope waits for the acceptor, also after a panic.
             let result = panic::catch_unwind(AssertUnwindSafe(work));
             stopper.stop();
-            result.unwrap_or_else(|payload| panic::resume_unwind(payload));
-            Ok(())
+            Ok(result.unwrap_or_else(|payload| panic::resume_unwind(payload)))
         })
     }
 

@@ -18,7 +18,8 @@ use replica::survey::Accepted;
 use tracing::{info, warn};
 
 use super::failure::StartFailure;
-use super::old_peers::{self, PeerAccess};
+use super::old_peers;
+use super::peer_access::PeerAccess;
 use crate::Config;
 use crate::storage::defrag;
 

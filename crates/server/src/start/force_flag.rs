@@ -1,6 +1,7 @@
 //! Finds out what `--force-new-cluster` means for this start, and asks the peers that a
 //! [`Repetition`] names.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use api::http::PeerEndpoint;
@@ -18,6 +19,7 @@ use transport::{Call, Declined, STARTING_HEADER, Tls};
 
 use super::data_dir::lock;
 use super::failure::StartFailure;
+use super::peer_access::PeerAccess;
 use super::systemd_report::StartReport;
 use crate::peers::hedging::hedged_request;
 use crate::peers::http_client::{PeerHttpClient, read_members};
@@ -28,8 +30,6 @@ use crate::{Config, LaunchError};
 
 /// The time between two queries of a silent peer. The transport dials as often.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How many requests of peers are queued. Each peer repeats its own.
-const CALLS_MAX: usize = 64;
 const WAITING: &str = "asking the other members before --force-new-cluster acts again";
 const FORCING: &str = "forcing a new cluster";
 
@@ -58,7 +58,7 @@ pub(crate) fn read(
     if let Some(locked) = locked.filter(|_| is_intact())
         && let Some(repetition) = Repetition::find(&locked, &config.name)
     {
-        let answers = ask(&repetition, config, tls, &port, report)?;
+        let answers = ask(&repetition, config, PeerAccess { tls, port: &port, report })?;
         flag = repetition.conclude(&files, &answers).map_err(|err| disk_error("write to", err))?;
         if flag == ForceFlag::New {
             warn!(reason = describe(repetition.reason), "--force-new-cluster acts again");
@@ -91,11 +91,7 @@ pub(crate) fn answer_while<T>(
         let decline = transport::decline_or_donate(socket, is_secure.then_some(tls), FORCING, None);
         let _ = runtime.block_on(async { timeout(limit, decline).await });
     };
-    let mut result = None;
-    port.accept_while(&ConnectionLimits::from_fd_limit(config)?.peers, serve, || {
-        result = Some(load());
-    })?;
-    result.expect("the work has run")
+    port.accept_while(&ConnectionLimits::from_fd_limit(config)?.peers, serve, load)?
 }
 
 fn describe(reason: Reason) -> &'static str {
@@ -111,39 +107,32 @@ fn describe(reason: Reason) -> &'static str {
 fn ask(
     repetition: &Repetition,
     config: &Config,
-    tls: &Tls,
-    port: &PeerPort,
-    report: &StartReport,
+    peers: PeerAccess<'_>,
 ) -> Result<Vec<Answer>, LaunchError> {
     let mut answers = Vec::new();
     if repetition.peers.is_empty() {
         return Ok(answers);
     }
     info!("{WAITING}");
-    report.working(WAITING);
+    peers.report.working(WAITING);
     let local_id = repetition.ids.node_id;
-    let runtime = new_runtime()?;
-    let (call_sender, mut calls) = mpsc::channel(CALLS_MAX);
-    let serve = |socket, permit, is_secure: bool| {
-        let tls = is_secure.then(|| tls.clone());
-        let call_sender = call_sender.clone();
-        runtime.spawn(async move {
-            let request = transport::decline_or_donate(socket, tls.as_ref(), WAITING, None).await;
-            // Raft also works if only one of two members can dial the other.
-            if let Declined { ids: Some((from, to)), .. } = request
-                && to == local_id
-            {
-                let _ = call_sender.try_send(Answer { from, cluster_id: None });
-            }
-            drop(permit);
-        });
+    let decline = |socket, tls: Option<Tls>, calls: mpsc::Sender<Answer>| async move {
+        let request = transport::decline_or_donate(socket, tls.as_ref(), WAITING, None).await;
+        // Raft also works if only one of two members can dial the other.
+        if let Declined { ids: Some((from, to)), .. } = request
+            && to == local_id
+        {
+            let _ = calls.try_send(Answer { from, cluster_id: None });
+        }
     };
-    let client = PeerHttpClient::new(tls, config.request_timeout());
-    let queries = stream::iter(&repetition.peers)
-        .map(|peer| answer_of(peer, local_id, config, &client))
-        .buffer_unordered(repetition.peers.len());
-    let mut results = stream::select(queries, stream::poll_fn(|context| calls.poll_recv(context)));
-    let collect = async {
+    let client = PeerHttpClient::new(peers.tls, config.request_timeout());
+    peers.converse(config, decline, async |mut calls| {
+        let queries = stream::iter(&repetition.peers)
+            .map(|peer| answer_of(peer, local_id, config, &client))
+            .buffer_unordered(repetition.peers.len());
+        let calls = stream::poll_fn(|context| calls.poll_recv(context));
+        let timer = pin!(sleep(config.request_timeout()));
+        let mut results = stream::select(queries, calls).take_until(timer);
         while !repetition.is_refuted_by(&answers)
             && let Some(answer) = results.next().await
         {
@@ -152,10 +141,6 @@ fn ask(
                 answers.push(answer);
             }
         }
-    };
-    let limit = ConnectionLimits::from_fd_limit(config)?.peers;
-    port.accept_while(&limit, serve, || {
-        let _ = runtime.block_on(async { timeout(config.request_timeout(), collect).await });
     })?;
     Ok(answers)
 }

@@ -11,28 +11,15 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
 use transport::{Declined, Tls};
 
-use super::systemd_report::StartReport;
+use super::peer_access::PeerAccess;
 use crate::peers::hedging::hedged_request;
 use crate::peers::http_client::PeerHttpClient;
-use crate::ports::connection_limit::ConnectionLimits;
-use crate::ports::peer_port::PeerPort;
-use crate::shared::spawn::new_runtime;
 use crate::{Config, LaunchError};
 
 /// The time between two queries of a silent peer. The transport dials as often.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How many requests of peers are queued. Each peer repeats its own.
-const CALLS_MAX: usize = 64;
 const WAITING: &str =
     "asking the other members for their releases before changing the data of etcd";
-
-/// What a starting member needs to talk to its peers.
-#[derive(Clone, Copy)]
-pub(crate) struct PeerAccess<'a> {
-    pub(crate) tls: &'a Tls,
-    pub(crate) port: &'a PeerPort,
-    pub(crate) report: &'a StartReport,
-}
 
 /// What a member learns about the peer with an ID.
 enum News {
@@ -45,36 +32,28 @@ enum News {
 pub(super) fn check_restart(
     cluster: &Cluster,
     config: &Config,
-    PeerAccess { tls, port, report }: PeerAccess<'_>,
+    peers: PeerAccess<'_>,
 ) -> Result<(), LaunchError> {
     info!(advice = "this member waits until a majority of the voters runs", "{WAITING}");
-    report.waiting(WAITING);
+    peers.report.waiting(WAITING);
     let local_id = cluster.local_id();
-    let runtime = new_runtime()?;
-    let (call_sender, mut calls) = mpsc::channel(CALLS_MAX);
-    let serve = |socket, permit, is_secure: bool| {
-        let tls = is_secure.then(|| tls.clone());
-        let call_sender = call_sender.clone();
-        runtime.spawn(async move {
-            let request = transport::decline_or_donate(socket, tls.as_ref(), WAITING, None).await;
-            // A peer that cannot be dialed names its release when it requests a stream.
-            if let Declined { ids: Some((from, to)), release: Some(release), .. } = request
-                && to == local_id
-            {
-                let _ = call_sender.try_send(News::Called(from, release));
-            }
-            drop(permit);
-        });
+    let decline = |socket, tls: Option<Tls>, calls: mpsc::Sender<News>| async move {
+        let request = transport::decline_or_donate(socket, tls.as_ref(), WAITING, None).await;
+        // A peer that cannot be dialed names its release when it requests a stream.
+        if let Declined { ids: Some((from, to)), release: Some(release), .. } = request
+            && to == local_id
+        {
+            let _ = calls.try_send(News::Called(from, release));
+        }
     };
-    let client = PeerHttpClient::new(tls, config.request_timeout());
+    let client = PeerHttpClient::new(peers.tls, config.request_timeout());
     let mut check = ReleaseCheck::new(cluster, local_id);
-    let calls = stream::poll_fn(|context| calls.poll_recv(context));
-    let results = stream::select(ask(&check, cluster, &client), calls);
-    let limit = ConnectionLimits::from_fd_limit(config)?.peers;
-    port.accept_while(&limit, serve, || {
-        runtime.block_on(collect(&mut check, results, ReleaseCheck::has_quorum, |_| false));
+    peers.converse(config, decline, async |mut calls| {
+        let calls = stream::poll_fn(|context| calls.poll_recv(context));
+        let results = stream::select(ask(&check, cluster, &client), calls);
+        collect(&mut check, results, ReleaseCheck::has_quorum, |_| false).await;
     })?;
-    report.working("reading the data directory");
+    peers.report.working("reading the data directory");
     conclude(&check)
 }
 

@@ -8,10 +8,10 @@ use futures_util::stream::{self, StreamExt as _};
 use platform::{Clock as _, OsClock, OsDisk};
 use replica::boot::{self, Start};
 use replica::restore::{Answer, Doubt, Notice, Pending, Record};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use transport::RestoreCall;
+use transport::{RestoreCall, Tls};
 
 use super::lock;
 use crate::Config;
@@ -19,15 +19,11 @@ use crate::peers::hedging::hedged_request;
 use crate::peers::http_client::{
     JOINING_MESSAGE, NO_DATA_MESSAGE, PeerHttpClient, PeerHttpError, read_members,
 };
-use crate::ports::connection_limit::ConnectionLimits;
-use crate::shared::spawn::new_runtime;
 use crate::start::failure::StartFailure;
-use crate::start::old_peers::PeerAccess;
+use crate::start::peer_access::PeerAccess;
 
 /// The time between two queries of a peer. The transport dials as often.
 const QUERY_INTERVAL: Duration = Duration::from_millis(100);
-/// How many requests of peers are queued. Each peer repeats its own.
-const CALLS_MAX: usize = 64;
 const WAITING: &str = "agreeing with the other restored members on the revision";
 
 enum News {
@@ -67,20 +63,13 @@ pub(super) fn complete_restore(
 fn agree(
     pending: &mut Pending<OsDisk>,
     config: &Config,
-    PeerAccess { tls, port, .. }: PeerAccess<'_>,
+    peers: PeerAccess<'_>,
     clock: OsClock,
 ) -> Result<(), StartFailure> {
-    let runtime = new_runtime()?;
-    let (call_sender, mut calls) = mpsc::channel(CALLS_MAX);
-    let serve = |socket, permit, is_secure: bool| {
-        let tls = is_secure.then(|| tls.clone());
-        let call_sender = call_sender.clone();
-        runtime.spawn(async move {
-            transport::decline_while_restoring(socket, tls.as_ref(), WAITING, call_sender).await;
-            drop(permit);
-        });
+    let decline = |socket, tls: Option<Tls>, calls| async move {
+        transport::decline_while_restoring(socket, tls.as_ref(), WAITING, calls).await;
     };
-    let client = PeerHttpClient::new(tls, config.request_timeout());
+    let client = PeerHttpClient::new(peers.tls, config.request_timeout());
     let members: Vec<Member> = pending.peers().cloned().collect();
     let report = watch::Sender::new(pending.report(clock.unix_time()));
     let answers = members.iter().map(|peer| {
@@ -98,22 +87,17 @@ fn agree(
             }
         }))
     });
-    let calls = stream::poll_fn(|context| calls.poll_recv(context)).map(News::Called);
-    let mut news = stream::select(stream::select_all(answers), calls);
-    let mut result = Ok(());
-    let limit = ConnectionLimits::from_fd_limit(config)?.peers;
-    port.accept_while(&limit, serve, || {
-        result = runtime.block_on(async {
-            while !pending.is_decided() {
-                let next = timeout(QUERY_INTERVAL, news.next()).await.ok().flatten();
-                report.send_replace(handle(pending, next, clock)?);
-            }
-            // A peer that has just asked gets its response, and so need not wait for this start.
-            tokio::task::yield_now().await;
-            Ok::<_, boot::Error>(())
-        });
-    })?;
-    Ok(result?)
+    peers.converse(config, decline, async |mut calls| {
+        let calls = stream::poll_fn(|context| calls.poll_recv(context)).map(News::Called);
+        let mut news = stream::select(stream::select_all(answers), calls);
+        while !pending.is_decided() {
+            let next = timeout(QUERY_INTERVAL, news.next()).await.ok().flatten();
+            report.send_replace(handle(pending, next, clock)?);
+        }
+        // A peer that has just asked gets its response, and so need not wait for this start.
+        tokio::task::yield_now().await;
+        Ok(())
+    })?
 }
 
 /// Takes one step, and returns the new report.
