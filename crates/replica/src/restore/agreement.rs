@@ -43,6 +43,16 @@ pub enum Answer {
     Empty,
 }
 
+impl Answer {
+    fn record(&self) -> Option<&Record> {
+        match self {
+            Self::Waiting(record) => Some(record),
+            Self::Running(_, record) => record.as_ref(),
+            Self::Empty => None,
+        }
+    }
+}
+
 /// A peer that has other data, or belongs to another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notice {
@@ -88,7 +98,7 @@ impl Agreement {
 
     /// `peer` must be another voter.
     pub(super) fn record_answer(&mut self, peer: u64, answer: Answer, now: Duration) {
-        if let Answer::Waiting(record) | Answer::Running(_, Some(record)) = &answer
+        if let Some(record) = answer.record()
             && record.member_id == peer
         {
             self.restores.insert(peer, record.restored_at);
@@ -281,10 +291,7 @@ impl Agreement {
 
     /// What a peer has decided, if that can be the outcome of this restore.
     fn decision_of(&self, peer: u64) -> Option<&Outcome> {
-        let (Answer::Waiting(record) | Answer::Running(_, Some(record))) = &self.answers[&peer].0
-        else {
-            return None;
-        };
+        let record = self.answers[&peer].0.record()?;
         let outcome = record.decided.as_ref().filter(|_| record.data == self.record.data)?;
         (self.fits(outcome) && !self.is_earlier(outcome)).then_some(outcome)
     }
@@ -301,21 +308,27 @@ impl Agreement {
     }
 
     /// Whether there is evidence that an outcome is that of an earlier restore. While a majority
-    /// runs it, other members that were restored again do not keep this one from joining.
+    /// runs it, only evidence about this member counts, so that another member that was restored
+    /// again does not keep this one from joining.
     fn is_earlier(&self, outcome: &Outcome) -> bool {
-        if self.has_run_in(outcome.cluster_id)
+        let has_majority = self.is_majority(self.members_of(outcome.cluster_id).count());
+        self.predates_this_member(outcome) || (!has_majority && self.predates_any_member(outcome))
+    }
+
+    fn predates_this_member(&self, outcome: &Outcome) -> bool {
+        self.has_run_in(outcome.cluster_id)
             || self.names_other_restore(outcome, self.record.member_id)
-        {
-            return true;
-        }
-        let lists = || self.members_of(outcome.cluster_id);
+    }
+
+    /// Whether a member has run with an outcome and waits now, or was restored after it.
+    fn predates_any_member(&self, outcome: &Outcome) -> bool {
         let has_run = |record: &Record| {
+            let mut lists = self.members_of(outcome.cluster_id);
             record.former_cluster_id == outcome.cluster_id
-                || lists().any(|list| has_seen_run(list, record.member_id))
+                || lists.any(|list| has_seen_run(list, record.member_id))
         };
-        !self.is_majority(lists().count())
-            && (self.waiting().any(has_run)
-                || outcome.restores.keys().any(|id| self.names_other_restore(outcome, *id)))
+        self.waiting().any(has_run)
+            || outcome.restores.keys().any(|id| self.names_other_restore(outcome, *id))
     }
 
     fn names_other_restore(&self, outcome: &Outcome, id: u64) -> bool {
@@ -353,9 +366,9 @@ impl Agreement {
             Answer::Empty => None,
             Answer::Waiting(record) if record.data == self.record.data => None,
             Answer::Waiting(record) => {
-                let has_its_data = |(answer, _): &&(Answer, Duration)| matches!(answer, Answer::Waiting(it) | Answer::Running(_, Some(it)) if it.data == record.data);
+                let records = self.answers.values().filter_map(|(answer, _)| answer.record());
                 let is_majority =
-                    self.is_majority(self.answers.values().filter(has_its_data).count());
+                    self.is_majority(records.filter(|other| other.data == record.data).count());
                 Some(Side { is_majority, has_seen_other_run: false })
             }
             Answer::Running(list, record) => {
