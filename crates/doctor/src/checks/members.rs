@@ -120,7 +120,8 @@ fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
             [
                 standby::FAILOVER_ADVICE.to_owned(),
                 format!("# Only cluster {cluster_id:x} was examined. Give clients only the endpoints of the right one."),
-                "# If there was no takeover, a member that has founded a cluster by mistake must be emptied, and added with etcdctl member add.".to_owned(),
+                "# After a restore, stop the members that it has missed; see docs/incidents/restore.md.".to_owned(),
+                "# Otherwise, a member that has founded a cluster by mistake must be emptied, and added with etcdctl member add.".to_owned(),
             ],
         );
     }
