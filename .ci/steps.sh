@@ -27,7 +27,7 @@ readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} cha
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
 readonly PART_KNOBS=(knobs-{answers,faults,suite})
 readonly PART_COMPILERS=(lint clippy doc portable client-features api fuzz libraries)
-readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
+readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-restores sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
 readonly WEEKLY_PARTS=(soaking fuzzing optimised shipped)
 readonly PART_SOAKING=(toolchain soak-long)
@@ -563,6 +563,9 @@ step_sim_long() { cargo xtask sim --long --seeds 400 --first-seed "$seed"; }
 
 step sim-mistakes 15m "an operator's mistakes" --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300 --first-seed "$seed"; }
+
+step sim-restores 45m 'sequences of restores and forced starts' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step_sim_restores() { cargo xtask sim --restores --seeds 5000 --first-seed "$seed"; }
 
 step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_twice() { cargo xtask sim --twice 100 --first-seed "$seed" && cargo xtask sim --twice 50 --long --first-seed "$seed"; }
