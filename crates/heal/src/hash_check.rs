@@ -131,7 +131,8 @@ impl HashCheck {
     }
 
     /// The result without the histories, which is never [`HashCheckResult::Diverged`].
-    pub(crate) fn evaluate(&self, cluster: &Cluster) -> HashCheckResult {
+    #[must_use]
+    pub fn evaluate(&self, cluster: &Cluster) -> HashCheckResult {
         if self.damage.is_some() {
             return HashCheckResult::Corrupted;
         }

@@ -3,6 +3,7 @@
 
 mod full_disk;
 mod sites;
+mod verdicts;
 mod without_keys;
 
 use std::time::Duration;
