@@ -31,6 +31,7 @@ pub mod releases;
 pub mod remedy;
 mod repair;
 mod restart_readiness;
+mod time_limits;
 mod v2store;
 mod version;
 
@@ -55,6 +56,7 @@ pub use reconfiguration::{Connected, ReconfigurationError};
 pub use releases::learner_limit;
 pub use repair::{Correction, LoggedMembers};
 pub use restart_readiness::ReadyPeer;
+pub use time_limits::TimeLimits;
 pub use urls::{InitialError, Url};
 pub use v2store::{is_loadable_v2_store, members as v2_members, v2_keys};
 pub use version::Version;
@@ -62,4 +64,10 @@ pub use version::Version;
 /// Whether `count` members are more than half of `total`.
 pub fn is_majority(count: usize, total: usize) -> bool {
     count > total / 2
+}
+
+/// Whether the member with this member list has seen the member `id` run.
+#[must_use]
+pub fn has_seen_run(member_list: &Cluster, id: u64) -> bool {
+    member_list.member(id).is_some_and(Member::is_published)
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use crate::{Cluster, Member};
+use crate::{Cluster, has_seen_run};
 
 /// What is known about the members that agree with one of the two.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,11 +60,9 @@ impl Remedy {
             let has_majority = |list: &Cluster| {
                 list.is_quorum(list.voters().filter(|voter| is_agreeing(voter.id)).count())
             };
-            let has_seen_run =
-                |list: &Cluster| list.member(other_id).is_some_and(Member::is_published);
             Side {
                 is_majority: agreeing().any(|(_, list)| has_majority(list)),
-                has_seen_other_run: agreeing().any(|(_, list)| has_seen_run(list)),
+                has_seen_other_run: agreeing().any(|(_, list)| has_seen_run(list, other_id)),
             }
         };
         let remote = lists.get(&peer).map(|list| side(list.id(), peer, local_id));

@@ -11,10 +11,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, io, process};
 
+use datadir::DataDir;
 use platform::OsDisk;
 use platform::Program;
 use platform::fs::{self, Stat as _};
-use replica::data_dir::DataDir;
 use server::tls;
 use settings::{Given, Source, Values};
 use tracing::{error, warn};

@@ -17,9 +17,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use cobra::{Input, Shell};
+use datadir::DataDir;
 use platform::OsDisk;
 use platform::fs::Stat as _;
-use replica::data_dir::DataDir;
 use stdio::output;
 
 pub(crate) use self::advice::words;

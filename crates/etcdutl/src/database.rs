@@ -8,10 +8,10 @@ use std::{io, thread};
 use backend::{Backend, Bucket, Committer};
 use bolt::raw::RawFile;
 use cobra::Input;
+use datadir::DataDir;
+use datadir::survey::{Access, Cause, Locked, Refusal};
 use platform::fs::{self, Stat as _};
 use platform::{OsDisk, OsFile};
-use replica::data_dir::DataDir;
-use replica::survey::{Access, Cause, Locked, Refusal};
 
 use crate::failure::{Failure, Result};
 use crate::{corruption, log, progress};

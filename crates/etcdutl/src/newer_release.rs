@@ -4,7 +4,7 @@ use std::path::Path;
 
 use backend::Reader;
 use bolt::ReadTx;
-use replica::survey::NewerVersion;
+use datadir::survey::NewerVersion;
 
 use crate::failure::{Failure, Result};
 

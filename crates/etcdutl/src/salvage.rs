@@ -7,9 +7,9 @@ use backend::{AUTH_ENABLED_KEY, Bucket, CONSISTENT_INDEX_KEY};
 use bolt::raw::RawFile;
 use bolt::salvage::{KeyValue, Loss, Salvage, Schema, State};
 use cluster::Version;
+use datadir::invariants::check_record;
 use mvcc::{Rev, SCHEDULED_COMPACT_KEY};
 use prost::Message;
-use replica::invariants::check_record;
 
 use crate::command::Out;
 use crate::failure::Result;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use aws_lc_rs::digest::{Context, SHA256};
+use datadir::DataDir;
 use platform::{Disk, File, Open, OsDisk, OsFile};
-use replica::data_dir::DataDir;
 
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};

@@ -9,11 +9,11 @@ use std::io;
 use backend::Backend;
 use cluster::Cluster;
 use cluster::hashes::revision_to_ask;
+use datadir::boot::check_all_pages;
+use datadir::{LogStep, LogWriter};
 use mvcc::KvHash;
 use platform::Disk;
 use raft::{EntryId, HardState, Snapshot, SnapshotMetadata};
-use replica::boot::check_all_pages;
-use replica::{LogStep, LogWriter};
 use wal::Wal;
 use wal::snap::db_name;
 

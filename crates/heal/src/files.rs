@@ -3,10 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
+use datadir::survey::{Access, Refusal};
+use datadir::{CORRUPTED_QUARANTINE, DataDir, FILE_MODE, StateFile};
 use platform::{Disk, File, Open};
-use replica::FILE_MODE;
-use replica::data_dir::{CORRUPTED_QUARANTINE, DataDir, StateFile};
-use replica::survey::{Access, Refusal};
 
 use crate::History;
 use crate::journal::{Journal, Stage};

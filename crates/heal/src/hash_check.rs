@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use cluster::Cluster;
+use datadir::boot::check_all_pages;
 use mvcc::KvHash;
-use replica::boot::check_all_pages;
 use replica::comparison::{Comparison, Response, Verdict, Votes};
 
 use crate::peer_report::{LocalState, Relation};

@@ -10,9 +10,10 @@
 
 use bytes::{BufMut, Bytes};
 use cluster::Cluster;
+use datadir::handshake;
 use known_bugs::known_bug;
 use raft::{Entry, EntryId};
-use replica::{TermStart, handshake, term_checksum};
+use replica::{TermStart, term_checksum};
 use serde::{Deserialize, Serialize};
 
 use crate::reservation::Reservations;

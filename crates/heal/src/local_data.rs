@@ -3,13 +3,12 @@
 use std::io;
 
 use backend::ConsistentIndex;
+use datadir::boot::check_all_pages;
+use datadir::survey::{Survey, WalContents};
+use datadir::{DataDir, founding};
 use mvcc::KvHash;
 use platform::Disk;
 use raft::EntryId;
-use replica::boot::check_all_pages;
-use replica::data_dir::DataDir;
-use replica::founding;
-use replica::survey::{Survey, WalContents};
 
 use crate::History;
 

@@ -10,11 +10,11 @@ use std::io;
 use std::time::Duration;
 
 use cluster::{Cluster, PeerRelease};
+use datadir::DataDir;
+use datadir::boot::Start;
 use platform::Disk;
 use raft::Message;
-use replica::boot::Start;
 use replica::comparison::{Comparator, Demand, Standing};
-use replica::data_dir::DataDir;
 use replica::{ConfProposal, Event, MemberType};
 use shell::MemberWords;
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use cluster::Member;
+use datadir::DataDir;
 use platform::Disk;
-use replica::data_dir::DataDir;
 
 use crate::journal::{Journal, Stage};
 use crate::{HealFiles, PeerReport};

@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::lineage::succeeds;
 use cluster::{Cluster, Member, PeerRelease, Version};
+use datadir::boot::{self, ForceFlag, Start};
+use datadir::survey::{Locked, Refusal};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
-use replica::boot::{self, ForceFlag, Start};
 use replica::identity::may_have_run;
-use replica::survey::{Locked, Refusal};
 
 pub use self::join::Join;
 use self::repair::Repair;

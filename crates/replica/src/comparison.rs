@@ -7,9 +7,6 @@
 // DIFF(etcd): etcd compares only if a flag asks for it, and a member that differs goes on serving.
 
 mod comparator;
-mod marker;
-mod standing;
-mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +15,10 @@ use cluster::{Cluster, Contact};
 use mvcc::{KvHash, RangeArgs, Reader};
 
 pub use self::comparator::{Comparator, Demand, LocalView, Plan, Purpose};
-pub use self::marker::{Confirmation, Marker, Memory};
-pub use self::standing::Standing;
-pub use self::witness::{Flaw, Witness};
 use crate::has_added_itself;
+pub use datadir::Standing;
+pub use datadir::findings::{Confirmation, Marker, Memory};
+pub use datadir::flaw::{Flaw, Witness};
 
 /// The member ID in a CORRUPT alarm if no hash has a majority, as in etcd.
 pub const UNIDENTIFIED_MEMBER: u64 = 0;

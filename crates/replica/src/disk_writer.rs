@@ -5,13 +5,14 @@
 
 use std::path::PathBuf;
 
+use datadir::{LogStep, LogWriter, Persist};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{Message, Snapshot};
 use wal::SnapshotRecord;
 use wal::snap::Snapshotter;
 
-use crate::{LogStep, LogWriter, Persist, Purged, Retention};
+use crate::{Purged, Retention};
 
 /// The inputs of a [`DiskWriter`], which it handles in order.
 #[derive(Debug)]
@@ -42,7 +43,7 @@ pub struct PurgeOptions {
 pub enum Preallocation {
     /// After each batch, unless that is done.
     Ahead,
-    /// When it is needed, because a [`Ballast`](crate::Ballast) holds the space.
+    /// When it is needed, because a [`Ballast`](datadir::Ballast) holds the space.
     Deferred {
         /// See [`wal::Wal::defer_next`].
         is_short: bool,

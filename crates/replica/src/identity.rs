@@ -21,15 +21,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, has_seen_run};
+use datadir::boot::{Loaded, Start};
+use datadir::origin::Beginning;
+use datadir::{Boot, StateFile, founding};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{ConfChange, Entry, Message, MessageType};
 
-use crate::boot::{Loaded, Start};
-use crate::data_dir::StateFile;
-use crate::origin::Beginning;
-use crate::{Boot, Effect, MemberType, Options, founding};
+use crate::{Effect, MemberType, Options};
 
 /// How long a member that bootstraps a cluster alone waits for connections, at most. The members of
 /// an earlier cluster dial it every 100 ms.
@@ -39,12 +39,6 @@ const CALLER_WAIT: Duration = Duration::from_millis(250);
 pub(crate) const ANSWERS_NEEDED: u32 = 2;
 /// Larger than any cluster. A bound is needed because any process can connect.
 const PEERS_MAX: usize = 256;
-
-/// Whether the member with this member list has seen the member `id` run.
-#[must_use]
-pub fn has_seen_run(member_list: &Cluster, id: u64) -> bool {
-    member_list.member(id).is_some_and(Member::is_published)
-}
 
 /// Whether a member may have voted or stored entries, which it does before it publishes its URLs.
 /// So this holds for every initial member once any member has served, and for a successor, which

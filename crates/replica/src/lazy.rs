@@ -7,9 +7,10 @@
 
 use std::collections::VecDeque;
 
+use datadir::Persist;
 use raft::ConfChangeV2;
 
-use crate::{Event, Persist, Proposal};
+use crate::{Event, Proposal};
 
 /// A deferred commit index. It does not wake the disk thread, because the WAL would buffer it until
 /// the next fsync anyway.

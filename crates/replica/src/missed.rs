@@ -1,7 +1,7 @@
 //! Keeps a member that a restore has missed out of the restored cluster.
 //!
-//! Such a member can have the right cluster ID and no other [origin](crate::origin), unless the
-//! restored members have [agreed on an ID](crate::restore): after etcd's restore with the old
+//! Such a member can have the right cluster ID and no other [origin](datadir::origin), unless the
+//! restored members have [agreed on an ID](datadir::restore): after etcd's restore with the old
 //! token, or beside a member of etcd. Its log is longer, so it would win an election and undo the
 //! restore, or else serve its old data as a follower.
 //!
@@ -23,17 +23,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, has_seen_run};
+use datadir::boot::Loaded;
+use datadir::origin::Origin;
+use datadir::restore::Record;
+use datadir::{Boot, StateFile, founding};
 use known_bugs::known_bug;
 use platform::Disk;
 use raft::{Entry, Message, MessageType, Snapshot};
 
-use crate::boot::Loaded;
-use crate::data_dir::StateFile;
-use crate::identity::{ANSWERS_NEEDED, has_seen_run, warning};
-use crate::origin::Origin;
-use crate::restore::Record;
-use crate::{Boot, Effect, MemberType, founding};
+use crate::identity::{ANSWERS_NEEDED, warning};
+use crate::{Effect, MemberType};
 
 /// For how many election timeouts a restored member has no leader before it listens to strangers.
 const STRANGER_WAIT: u32 = 4;

@@ -13,9 +13,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::TimeLimits;
 use known_bugs::known_bug;
-
-use crate::TimeLimits;
 
 /// The attempts that may be in flight however few descriptors are left.
 pub const RESERVED_ATTEMPTS: usize = 32;

@@ -52,7 +52,7 @@ use users::LeadersUsers;
 pub use memory::BudgetUse;
 pub use promoter::Promoter;
 pub use proposals::HELD_PROPOSALS_MAX;
-pub use start::{Boot, BootError, INFLIGHT_MESSAGES_MAX, Options};
+pub use start::{BootError, INFLIGHT_MESSAGES_MAX, Options};
 
 /// While more committed entries than this wait for apply, a member takes no further writes, as in
 /// etcd. It does not request leadership then.
@@ -265,7 +265,7 @@ impl Replica {
             Event::Peer(message) if message.term > PEER_TERM_MAX => {}
             Event::Peer(message)
                 if message.msg_type == MessageType::Prop
-                    && message.entries.iter().any(crate::survey::sets_newer_version) => {}
+                    && message.entries.iter().any(datadir::survey::sets_newer_version) => {}
             Event::Peer(mut message) => {
                 if !self.identity_admits(&message, out) {
                     return;

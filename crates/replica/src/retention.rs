@@ -10,7 +10,7 @@
 //! steady writes cannot cause one after the other.
 //!
 //! These segments are not locked. So they take no file descriptors, and the
-//! [`Ballast`](crate::Ballast) can delete them when the database needs the space.
+//! [`Ballast`](datadir::Ballast) can delete them when the database needs the space.
 //!
 //! DIFF(etcd): etcd keeps these entries in memory, and only until shortly after the transfer.
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replica::TimeLimits;
+use cluster::TimeLimits;
 use settings::{DEFAULT_QUOTA_BYTES, ExtraSettings, table};
 
 /// The limits of the RPC layer. Those that correspond to a flag of etcd name it;

@@ -21,8 +21,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use apply::{AutoCompaction, DefragRatio};
-use cluster::Url;
-use replica::TimeLimits;
+use cluster::{TimeLimits, Url};
 use settings::{Values, table};
 
 pub use self::access_log::AccessLogFile;

@@ -17,10 +17,10 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
+use datadir::DataDir;
+use datadir::boot::{ForceFlag, Start};
 use heal::{HealFiles, Loss, is_data_loss};
 use platform::OsDisk;
-use replica::boot::{ForceFlag, Start};
-use replica::data_dir::DataDir;
 use settings::ExtraSettings;
 use tracing::{error, warn};
 use transport::Tls;

@@ -7,9 +7,9 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ::standby::takeover::Plan;
+use datadir::StateFile;
+use datadir::boot::{ForceFlag, Start};
 use platform::{OsClock, Resources};
-use replica::boot::{ForceFlag, Start};
-use replica::data_dir::StateFile;
 use rpc::{Limits, ReactorMessage, State};
 use tracing::info;
 

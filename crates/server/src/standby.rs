@@ -15,10 +15,9 @@ mod startup;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster::Contact;
+use cluster::{Contact, TimeLimits};
+use datadir::survey::Refusal;
 use platform::{Clock, OsClock, OsDisk, uptime};
-use replica::TimeLimits;
-use replica::survey::Refusal;
 use rpc::{Standby, StandbyCall, State};
 use settings::ExtraSettings;
 use standby::takeover::Plan;

@@ -8,12 +8,12 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use datadir::survey::Access;
 use tempfile::TempDir;
 
 use self::resources::{Descriptors, Port};
 use crate::start::failure::StartFailure;
 use crate::{Config, LaunchError, LaunchOptions, Member, MemberNotice};
-use replica::survey::Access;
 
 /// The most members that etcd recommends.
 const MEMBERS_MAX: usize = 7;

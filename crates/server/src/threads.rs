@@ -27,8 +27,8 @@ use std::sync::mpsc::SyncSender;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use datadir::DataDir;
 use platform::OsDisk;
-use replica::data_dir::DataDir;
 use rpc::{AccessLog, Inbox, ReactorMessage};
 use transport::Transport;
 

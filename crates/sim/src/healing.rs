@@ -18,15 +18,15 @@ use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use bytes::Bytes;
 use cluster::Member;
+use datadir::DataDir;
+use datadir::boot::{ForceFlag, Start};
+use datadir::survey::Access;
 use heal::{
     self, HealFiles, Loss, MemberState, Monitor, MonitorOptions, StartupConfig, StartupRecovery,
     Step,
 };
 use platform::MemDisk;
-use replica::boot::{ForceFlag, Start};
 use replica::comparison::Purpose;
-use replica::data_dir::DataDir;
-use replica::survey::Access;
 use replica::{ConfProposal, Event, Promoter};
 
 pub(crate) use self::faults::has_corrupt_record;

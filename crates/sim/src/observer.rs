@@ -11,10 +11,10 @@ use api::key_value::KeyValueRef;
 use apply::Applier;
 use backend::Bucket;
 use bytes::Bytes;
+use datadir::Persist;
 use mvcc::{EventBatch, EventKind, RangeArgs};
 use prost::Message;
 use raft::{Entry, EntryType, MessageType};
-use replica::Persist;
 
 use crate::check::rbac::RbacModel;
 use crate::healing::has_corrupt_record;

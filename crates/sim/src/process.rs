@@ -160,7 +160,7 @@ pub struct Process {
     /// What the consensus stage has reported last.
     pub leadership: Leadership,
     /// The etcd incompatibilities found in the files at startup. [`Process::begin`] reports them.
-    pub(crate) findings: Vec<replica::invariants::Finding>,
+    pub(crate) findings: Vec<datadir::invariants::Finding>,
     checked_records: invariants::CheckedRecords,
     /// Whether it has started from the index cache.
     has_used_index_cache: bool,
@@ -177,7 +177,7 @@ pub struct Process {
     /// With self-healing: the terms that it has applied.
     pub history: Option<heal::History>,
     /// The data with which its log begins.
-    pub origin: Option<replica::origin::Origin>,
+    pub origin: Option<datadir::origin::Origin>,
     log: DiskWriter<GuardedDisk, MemDisk>,
     wal_dir: PathBuf,
     stale_labels: like_etcd::StaleLabels,

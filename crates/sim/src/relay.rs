@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::TimeLimits;
 use replica::relay::{Attempt, ClientRequest, End, Relay, Request};
-use replica::{Event, LeaseRequest, LeaseResponse, TimeLimits};
+use replica::{Event, LeaseRequest, LeaseResponse};
 
 use crate::world::{Action, World};
 

@@ -13,10 +13,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, TimeLimits};
 use known_bugs::known_bug;
 use raft::{Message, MessageType};
-use replica::TimeLimits;
 
 use crate::succession::{Sightings, Successor};
 use crate::{Announcement, KnownSuccessor};

@@ -12,10 +12,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use datadir::survey::{Access, NewerVersion, Refusal};
+use datadir::{DataDir, StateFile};
 use known_bugs::known_bug;
 use platform::{Disk, File, Open};
-use replica::data_dir::{DataDir, StateFile};
-use replica::survey::{Access, NewerVersion, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::takeover::Plan;

@@ -14,9 +14,10 @@ use std::time::Duration;
 use apply::{Applier, Input, Output};
 use backend::{Backend, Committer};
 use cluster::{Cluster, InitialCluster};
+use datadir::{Boot, LogWriter, Persist};
 use mvcc::quota::Rules;
 use platform::MemDisk;
-use replica::{Boot, Effect, Event, LogWriter, Persist, Replica};
+use replica::{Effect, Event, Replica};
 use rpc::{
     Activity, ConnectionPermit, Inbox, Limits, Link, Metrics, Port, Reactor, ReactorMessage,
     RequestIds, SERVER_REACTOR, Socket, State,

@@ -13,7 +13,9 @@ const RANKS: &[&[&str]] = &[
     &["auth"],
     &["mvcc", "lease", "cluster"],
     &["apply"],
+    &["datadir"],
     &["replica"],
+    &["audit"],
     &["heal", "standby"],
     &["client", "metrics", "sim", "transport"],
     &["doctor", "proxy", "rpc"],
@@ -47,7 +49,7 @@ const RANKS: &[&[&str]] = &[
 /// Deterministic crates, which use no threads, clocks or random numbers.
 pub(crate) const DETERMINISTIC: &[&str] = &[
     "http2", "grpc", "raft", "wal", "bolt", "backend", "auth", "mvcc", "lease", "cluster", "apply",
-    "replica", "heal", "standby", "settings", "urls",
+    "datadir", "replica", "audit", "heal", "standby", "settings", "urls",
 ];
 
 /// The external crates that a deterministic crate may use. None of them starts threads, reads

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
+use datadir::DataDir;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use platform::fs::{self, Stat as _};
 use platform::{Disk, OsDisk};
-use replica::data_dir::DataDir;
 use url::{Host, Url};
 
 use super::StoreOptions;

@@ -101,7 +101,7 @@ fn the_format_with_the_marker_of_a_backup_opens() {
 #[test]
 fn the_format_with_the_record_of_a_restore_opens() {
     let record = fs::read(unpack("format-6", "restored").data().join("member/restore"));
-    assert!(replica::restore::Record::parse(&record.expect("a record")).is_some());
+    assert!(datadir::restore::Record::parse(&record.expect("a record")).is_some());
     check("format-6", &["stopped", "killed", "failover", "forced", "restored"]);
 }
 

@@ -12,10 +12,10 @@ mod stream_decoder;
 use std::path::{Path, PathBuf};
 
 use cobra::Input;
+use datadir::survey::NewerVersion;
 use platform::fs::Stat as _;
 use platform::{Disk, OsDisk};
 use raft::{Entry, HardState, Snapshot, SnapshotMetadata};
-use replica::survey::NewerVersion;
 use wal::{Metadata, Reason, Replay, Survey};
 
 use self::entry::Filter;

@@ -6,11 +6,11 @@ use api::internal::{InternalRequestRef, OpRef};
 use backend::Backend;
 use cluster::Version;
 use cobra::Input;
+use datadir::DataDir;
+use datadir::survey::WalContents;
 use platform::OsDisk;
 use prost::Message as _;
 use raft::{Entry, EntryType};
-use replica::data_dir::DataDir;
-use replica::survey::WalContents;
 
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};

@@ -3,7 +3,7 @@
 //!
 //! The database keeps its keys, leases and users, and gets new members and a bumped revision. The
 //! new WAL has one entry for each member, and a snapshot after them, so all members that are
-//! restored from one backup start in the same state. [`replica::restore`] chooses the
+//! restored from one backup start in the same state. [`datadir::restore`] chooses the
 //! revision and the cluster ID.
 
 mod destination;
@@ -17,11 +17,10 @@ use api::etcdserverpb::AlarmType;
 use backend::Reader;
 use cluster::{Alarms, Cluster, InitialCluster, Member, Names};
 use cobra::Input;
+use datadir::restore::{self, Bump, Prepared};
+use datadir::survey::NewerVersion;
+use datadir::{StateFile, founding};
 use platform::{Clock as _, OsClock, OsDisk};
-use replica::data_dir::StateFile;
-use replica::founding;
-use replica::restore::{self, Bump, Prepared};
-use replica::survey::NewerVersion;
 
 use crate::database::{Database, LockTimeout};
 use crate::failure::{Failure, Result};

@@ -14,10 +14,10 @@ use bolt::raw::{PageKind, RawFile};
 use bolt::salvage::Salvage;
 use bolt::{CorruptedPage, ReadTx, Scope};
 use cobra::Input;
+use datadir::invariants::check_records;
 use mvcc::Rev;
 use platform::OsDisk;
 use platform::fs;
-use replica::invariants::check_records;
 
 use self::contents::Contents;
 use self::directory::Directory;

@@ -4,9 +4,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use datadir::{DataDir, StateFile};
 use heal::{History, MemberState};
 use platform::{Disk, File, MemDisk, Open, Operation};
-use replica::data_dir::{DataDir, StateFile};
 
 use crate::{RunningMember, cluster, stopped_files};
 

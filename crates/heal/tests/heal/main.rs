@@ -9,6 +9,9 @@ mod without_keys;
 use std::time::Duration;
 
 use cluster::{Cluster, Member};
+use datadir::boot::Start;
+use datadir::survey::{Access, Locked};
+use datadir::{DataDir, StateFile};
 use heal::{
     Action, Answer, Blocker, HashCheck, HashCheckResult, HealFiles, HealRejection, History, Join,
     LearnerLimit, Loss, MemberState, Monitor, MonitorOptions, PeerHash, PeerReport, PeerResponses,
@@ -17,10 +20,7 @@ use heal::{
 use mvcc::KvHash;
 use platform::{Disk, MemDisk};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
-use replica::boot::Start;
 use replica::comparison::{Comparison, Flaw, Response, Standing, Verdict};
-use replica::data_dir::{DataDir, StateFile};
-use replica::survey::{Access, Locked};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 

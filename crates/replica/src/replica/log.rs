@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use datadir::Persist;
 use known_bugs::known_bug;
 use raft::{EntryId, HardState, Message, MessageType, Snapshot, SnapshotStatus};
 
 use super::Replica;
-use crate::message::{Effect, Persist};
+use crate::message::Effect;
 
 /// The disk's acknowledgement of an append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use backend::Backend;
 use cluster::{Cluster, Contact, Member, PeerRelease, Version};
+use datadir::{DataDir, StateFile};
 use mvcc::{CompactionProgress, KvHash, Rev, Store};
 use platform::MemDisk;
 use replica::comparison::{
     Comparator, Comparison, Demand, Flaw, LocalView, Marker, Memory, PeerHash, Plan, Purpose,
     Response, Standing, Verdict,
 };
-use replica::data_dir::{DataDir, StateFile};
 
 const LARGE_BYTES: u64 = 1 << 30;
 

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use cluster::{Cluster, Member};
+use datadir::boot::{self, FirstStart, Start};
+use datadir::{DataDir, LogWriter, Persist};
 use platform::MemDisk;
 use raft::{Message, MessageType};
-use replica::boot::{self, FirstStart, Start};
-use replica::data_dir::DataDir;
 use replica::identity::IdentityCheck;
 use replica::missed::MissedMembers;
-use replica::{Effect, Event, LogWriter, Persist, Proposal, Replica};
+use replica::{Effect, Event, Proposal, Replica};
 
 const CLUSTER_ID: u64 = 9;
 const LOCAL: u64 = 1;
@@ -345,13 +345,13 @@ fn restored_among(size: u64) -> MemDisk {
     let mut cluster = Cluster::from_members(CLUSTER_ID, member_list(size, false));
     cluster.set_ids(LOCAL, CLUSTER_ID);
     let (mut backend, mut committer) = crate::startup::database(&disk);
-    replica::founding::prepare_database(&cluster, &mut backend).expect("prepared");
+    datadir::founding::prepare_database(&cluster, &mut backend).expect("prepared");
     committer.commit(backend.freeze().expect("a batch")).expect("committed");
     drop((backend, committer));
     let options = crate::startup::options().log;
-    replica::founding::write_log(&disk, &cluster, &files.snap_dir(), &files.wal_dir, options)
+    datadir::founding::write_log(&disk, &cluster, &files.snap_dir(), &files.wal_dir, options)
         .expect("a WAL");
-    files.replace(replica::data_dir::StateFile::Origin, &[]).expect("an origin");
+    files.replace(datadir::StateFile::Origin, &[]).expect("an origin");
     disk
 }
 

@@ -1,21 +1,13 @@
-//! Tests of the replica: its start, its checks, and members that exchange messages.
+//! Tests of the replica: its checks, and members that exchange messages.
 
-mod ballast;
-mod boot;
 mod comparison;
-mod directories;
-mod etcd_states;
+#[expect(dead_code, reason = "the tests of `datadir` use the rest")]
+#[path = "../../../datadir/tests/datadir/history.rs"]
 mod history;
 mod identity;
-mod index_cache;
-mod invariants;
 mod members;
 mod odd_peers;
-mod pairing;
-mod repetition;
-mod replay;
-mod rescue;
-mod restore;
 mod scripts;
+#[expect(dead_code, reason = "the tests of `datadir` use the rest")]
+#[path = "../../../datadir/tests/datadir/startup.rs"]
 mod startup;
-mod wal_reads;

@@ -21,13 +21,12 @@ mod users;
 use std::time::Duration;
 
 use bytes::Bytes;
+use datadir::{Boot, Persist};
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Message,
     MessageType, Snapshot, SnapshotMetadata,
 };
-use replica::{
-    Boot, ConfProposal, Effect, Event, INFLIGHT_MESSAGES_MAX, Options, Persist, Proposal, Replica,
-};
+use replica::{ConfProposal, Effect, Event, INFLIGHT_MESSAGES_MAX, Options, Proposal, Replica};
 
 pub(crate) fn options(id: u64, seed: u64) -> Options {
     Options {

@@ -8,6 +8,8 @@ use apply::{Applier, Input, Output};
 use backend::{Backend, Bucket, Committer};
 use bytes::Bytes;
 use cluster::{Cluster, Member, Version};
+use datadir::boot::{FirstStart, Start, Writers};
+use datadir::{Boot, install_database, received};
 use platform::{MemDisk, Survival};
 use proptest::prelude::Rng as _;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -15,10 +17,8 @@ use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, Message, MessageType,
     Snapshot, SnapshotMetadata,
 };
-use replica::boot::{FirstStart, Start, Writers};
 use replica::{
-    Boot, DiskInput, DiskProgress, DiskWriter, Effect, Event, Preallocation, PurgeOptions, Replica,
-    install_database, received,
+    DiskInput, DiskProgress, DiskWriter, Effect, Event, Preallocation, PurgeOptions, Replica,
 };
 
 use crate::history::{History, as_of_etcd, change};

@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use datadir::Boot;
 use raft::{
     ConfChange, ConfState, Entry, EntryId, EntryType, HardState, Message, MessageType, Peer,
 };
-use replica::{Boot, Effect, Event, Options, Proposal, Replica};
+use replica::{Effect, Event, Options, Proposal, Replica};
 
 #[derive(Default)]
 struct Member {

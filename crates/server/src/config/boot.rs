@@ -1,7 +1,7 @@
-//! Converts flags into the options of [`replica::boot`].
+//! Converts flags into the options of [`datadir::boot`].
 
+use datadir::DataDir;
 use platform::OsDisk;
-use replica::data_dir::DataDir;
 
 use super::Config;
 

@@ -5,8 +5,8 @@ mod apply_settings;
 use std::time::Duration;
 
 use cluster::Version;
+use datadir::boot;
 use platform::{Clock, OsClock, Resources};
-use replica::boot;
 use rpc::{Limits, Login, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
 use settings::ExtraSettings;
 

@@ -11,13 +11,13 @@ use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::http::PeerEndpoint;
 use cluster::hex;
+use datadir::boot::Start;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use heal::{
     Action, HashCheck, HashCheckResult, Loss, MemberState, Monitor, MonitorOptions, PeerReport,
 };
 use platform::{Clock, OsClock, OsDisk, Throttle};
 use replica::Event;
-use replica::boot::Start;
 use replica::comparison::{Plan, Purpose};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;

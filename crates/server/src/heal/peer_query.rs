@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use api::http::PeerEndpoint;
 use bytes::Bytes;
-use cluster::{Cluster, Contact, Member, PeerRelease};
+use cluster::{Cluster, Contact, Member, PeerRelease, TimeLimits};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use heal::{Answer, PeerReport, PeerResponses, Precheck, Round};
 use platform::OsDisk;
-use replica::TimeLimits;
 use tokio::time::timeout;
 use transport::{Call, Download, PeerUrl, SUCCESSOR_HEADER, Tls};
 

@@ -7,11 +7,11 @@ use std::{io, thread};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
+use datadir::boot::{ForceFlag, Start};
+use datadir::survey::{Access, Locked, Refusal};
+use datadir::{DataDir, StateFile};
 use heal::{Blocker, HealFiles, Join, Precheck, Round, StartupConfig, StartupRecovery, Step};
 use platform::{Clock, Disk, File, OsClock, OsDisk, Throttle, fs};
-use replica::boot::{ForceFlag, Start};
-use replica::data_dir::{DataDir, StateFile};
-use replica::survey::{Access, Locked, Refusal};
 use settings::ExtraSettings;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;

@@ -8,9 +8,10 @@ use std::thread::JoinHandle;
 
 use apply::Applier;
 use backend::Committer;
+use datadir::LogWriter;
+use datadir::boot::Start;
 use platform::{Layered, OsClock};
-use replica::boot::Start;
-use replica::{DiskInput, Event, LogWriter};
+use replica::{DiskInput, Event};
 use rpc::{Tracer, WatchQueue};
 use wal::snap::Snapshotter;
 

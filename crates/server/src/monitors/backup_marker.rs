@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
+use datadir::{DataDir, StateFile};
 use platform::OsDisk;
-use replica::data_dir::{DataDir, StateFile};
 use rpc::State;
 use tokio::task::spawn_blocking;
 use tracing::debug;

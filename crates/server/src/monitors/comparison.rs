@@ -11,10 +11,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::hex;
+use datadir::DataDir;
 use futures_util::future::join_all;
 use platform::{OsDisk, Throttle};
 use replica::comparison::{Comparator, Comparison, LocalView, Marker, Plan, Purpose, Standing};
-use replica::data_dir::DataDir;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, error};

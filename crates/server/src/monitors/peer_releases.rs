@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use cluster::old_peers::{OldPeer, ReleaseCheck};
 use cluster::releases::{Compatibility, Condition};
-use cluster::{Cluster, Contact, Member, PeerRelease};
+use cluster::{Cluster, Contact, Member, PeerRelease, has_seen_run};
 use futures_util::StreamExt as _;
 use metrics::{Metrics, optional};
 use platform::Throttle;
 use prometheus::{IntGauge, IntGaugeVec};
-use replica::identity::has_seen_run;
 use rpc::State;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::http::PeerEndpoint;
-use cluster::hex;
+use cluster::{TimeLimits, has_seen_run, hex};
 use futures_util::future::join_all;
 use http::HeaderName;
 use metrics::{Metrics, optional};
 use parking_lot::Mutex;
 use prometheus::IntGaugeVec;
-use replica::TimeLimits;
-use replica::identity::has_seen_run;
 use rpc::State;
 use tokio::time::{sleep, timeout};
 use tracing::warn;

@@ -4,9 +4,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use cluster::Member;
+use cluster::{Member, TimeLimits};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use replica::TimeLimits;
 use rpc::State;
 use tokio::time::timeout;
 

@@ -1,15 +1,15 @@
 //! Rejects the messages of members that began with other data, and logs why; see
-//! [`replica::origin`].
+//! [`datadir::origin`].
 
 use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::hex;
+use datadir::DataDir;
+use datadir::origin::Origin;
 use parking_lot::{Mutex, RwLock};
 use platform::{Disk, Throttle};
-use replica::data_dir::DataDir;
-use replica::origin::Origin;
 use tracing::error;
 
 /// How often the error is repeated.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use cluster::{Cluster, hex};
 use daemon::log::List;
+use datadir::{MEMBER, SET_ASIDE_PREFIX};
 use gotext::std_duration;
 use platform::{Disk, OsDisk, Resources};
-use replica::data_dir::{MEMBER, SET_ASIDE_PREFIX};
 use tracing::{info, warn};
 
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};

@@ -1,4 +1,4 @@
-//! Runs the steps of [`replica::boot`] with the member's settings, and logs them.
+//! Runs the steps of [`datadir::boot`] with the member's settings, and logs them.
 
 mod agreement;
 mod first_start;
@@ -9,12 +9,12 @@ use std::time::Instant;
 
 use backend::{AUTH_REVISION_KEY, Bucket};
 use bytes::Bytes;
+use datadir::DataDir;
+pub(crate) use datadir::boot::Loaded;
+use datadir::boot::{self, FirstStart, Opened, Start};
+use datadir::survey::Accepted;
 use gotext::std_duration;
 use platform::Disk;
-pub(crate) use replica::boot::Loaded;
-use replica::boot::{self, FirstStart, Opened, Start};
-use replica::data_dir::DataDir;
-use replica::survey::Accepted;
 use tracing::{info, warn};
 
 use super::failure::StartFailure;

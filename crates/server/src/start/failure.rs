@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use cluster::Version;
+use datadir::boot::{self, ForceError};
+use datadir::survey::{Cause, Mismatch, NewerVersion, Refusal};
 use replica::BootError;
-use replica::boot::{self, ForceError};
-use replica::survey::{Cause, Mismatch, NewerVersion, Refusal};
 use tracing::error;
 
 use crate::{Config, LaunchError, VERSION};

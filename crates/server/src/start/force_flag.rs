@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use api::http::PeerEndpoint;
 use cluster::{Member, hex};
+use datadir::StateFile;
+use datadir::boot::ForceFlag;
+use datadir::boot::repetition::{Answer, Reason, Repetition};
+use datadir::survey::{Access, Refusal};
 use futures_util::stream::{self, StreamExt as _};
 use http::{HeaderName, HeaderValue};
-use replica::boot::ForceFlag;
-use replica::boot::repetition::{Answer, Reason, Repetition};
-use replica::data_dir::StateFile;
-use replica::survey::{Access, Refusal};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};

@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use cluster::{Cluster, InitialCluster, Member, Version};
+use cluster::{Cluster, InitialCluster, Member, TimeLimits, Version, has_seen_run};
 use daemon::log::List;
+use datadir::boot::{FirstStart, accepts_learners};
 use futures_util::future::join as join_futures;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use replica::TimeLimits;
-use replica::boot::{FirstStart, accepts_learners};
-use replica::identity::has_seen_run;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 use transport::Tls;

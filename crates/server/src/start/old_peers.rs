@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use cluster::old_peers::{Answer, ReleaseCheck};
-use cluster::{Cluster, Member, Version};
+use cluster::{Cluster, Member, TimeLimits, Version};
 use futures_util::stream::{self, Stream, StreamExt as _};
-use replica::TimeLimits;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;

@@ -16,10 +16,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use apply::{Applier, DiskSpace};
+use datadir::{Ballast, DataDir, DiskFullAction};
 use parking_lot::Mutex;
 use platform::{Call, Clock, Layer, OsClock, OsDisk};
-use replica::data_dir::DataDir;
-use replica::{Ballast, DiskFullAction};
 use tracing::warn;
 
 /// The retry interval of a write.

@@ -8,12 +8,12 @@ use apply::Applier;
 use backend::Committer;
 use bolt::FreePages;
 use cluster::Cluster;
+use datadir::boot::Start;
+use datadir::index_cache::{Error, IndexCache};
+use datadir::{DataDir, StateFile};
 use gotext::std_duration;
 use mvcc::SavedIndex;
 use platform::{Disk, OsDisk, fs};
-use replica::boot::Start;
-use replica::data_dir::{DataDir, StateFile};
-use replica::index_cache::{Error, IndexCache};
 use tracing::{info, warn};
 
 use crate::shared::spawn::start_thread;

@@ -7,8 +7,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use datadir::boot::Storage;
 use platform::{Disk, File as _, Map as _, Open, OsDisk, OsMap};
-use replica::boot::Storage;
 use tracing::warn;
 
 const HINT: &str = "--memory-mlock needs a limit for locked memory above the size of the database (ulimit -l, LimitMEMLOCK), or CAP_IPC_LOCK";

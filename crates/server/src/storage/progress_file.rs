@@ -8,9 +8,9 @@ use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use datadir::StateFile;
 use platform::CreateMode as _;
 use platform::fs;
-use replica::data_dir::StateFile;
 use tracing::{debug, warn};
 
 use crate::Config;

@@ -6,9 +6,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use backend::{Backend, Batch, CommitStep, Committed, Committer};
+use datadir::{InstallError, Installed, install_database};
 use metrics::Metrics;
 use platform::{Clock, Disk, OsClock, Yielder};
-use replica::{InstallError, Installed, install_database};
 use tracing::{error, info, warn};
 use wal::snap::Snapshotter;
 

@@ -7,12 +7,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use datadir::{LogStep, LogWriter};
 use metrics::Metrics;
 use platform::{Clock, Disk, Layered, OsClock};
-use replica::{
-    DiskError, DiskInput, DiskProgress, DiskWriter, Event, LogStep, LogWriter, Preallocation,
-    PurgeOptions,
-};
+use replica::{DiskError, DiskInput, DiskProgress, DiskWriter, Event, Preallocation, PurgeOptions};
 use rpc::SharedTask;
 use tokio::sync::mpsc::error::TrySendError;
 use tracing::{info, warn};

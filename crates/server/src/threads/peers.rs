@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 
 use apply::Applier;
 use bytes::Bytes;
+use datadir::DataDir;
+use datadir::origin::Origin;
 use platform::{Disk, OsDisk};
 use replica::Event;
-use replica::data_dir::DataDir;
-use replica::origin::Origin;
 use rpc::{AccessLog, ForwardedRequest, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -143,7 +143,7 @@ fn start_transport<D: Disk>(
         standby,
         failover_detector,
         origin_check: OriginCheck::new(origin),
-        restore_report: replica::restore::report_of_running(
+        restore_report: datadir::restore::report_of_running(
             &shared.config.files(),
             config.cluster_id,
         ),
@@ -285,7 +285,7 @@ impl Owner for EventReceiver {
         database: &Path,
         introduction: &[u8],
     ) -> Result<raft::Message, Box<dyn Error + Send + Sync>> {
-        let message = replica::received::check(&self.files, database, message)?;
+        let message = datadir::received::check(&self.files, database, message)?;
         self.origin_check.accept_snapshot(&self.files, introduction)?;
         Ok(message)
     }

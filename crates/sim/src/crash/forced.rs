@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use apply::Applier;
+use datadir::boot::Start;
 use mvcc::KvHash;
 use platform::MemDisk;
-use replica::boot::Start;
 
 use super::check::ExpectedState;
 use super::harness::{Acked, Harness, TARGET};

@@ -8,10 +8,10 @@ use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
 use bytes::Bytes;
 use cluster::{Cluster, InitialCluster, Member, member_id};
+use datadir::boot::Start;
 use platform::{MemDisk, Moment};
 use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, Message, MessageType, SnapshotStatus};
-use replica::boot::Start;
 use replica::{ConfProposal, Event, Proposal};
 
 use super::workload::{Target, Workload, WorkloadStep};

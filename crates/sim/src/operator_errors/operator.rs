@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use cluster::{Cluster, Member, member_id, promote_context};
+use datadir::boot::ForceFlag;
 use platform::MemDisk;
 use raft::ConfChangeType;
-use replica::boot::ForceFlag;
 
 use super::safety::LossCauses;
 use super::writes::{Acknowledgements, WriteIds};

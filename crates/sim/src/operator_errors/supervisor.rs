@@ -1,12 +1,11 @@
 //! Process startup and exit in runs with operator errors. The flags and the disk determine the
 //! member ID, and a supervisor restarts the process whenever it exits.
 
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, has_seen_run};
+use datadir::boot::repetition::{Answer, Repetition};
+use datadir::boot::{ForceFlag, Start};
+use datadir::survey::Access;
 use heal::HealFiles;
-use replica::boot::repetition::{Answer, Repetition};
-use replica::boot::{ForceFlag, Start};
-use replica::identity::has_seen_run;
-use replica::survey::Access;
 
 use super::operator::member_at;
 use super::volume;

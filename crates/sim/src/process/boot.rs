@@ -5,16 +5,16 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use apply::{Applier, DefragSlots};
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, TimeLimits};
+use datadir::DataDir;
+use datadir::boot::{self, FirstStart, Start};
+use datadir::origin::Origin;
+use datadir::survey::Refusal;
 use platform::{Layered, MemDisk};
-use replica::boot::{self, FirstStart, Start};
-use replica::data_dir::DataDir;
+use replica::Replica;
 use replica::identity::IdentityCheck;
 use replica::lazy::{ApplyNotifications, DeferredCommit};
 use replica::missed::MissedMembers;
-use replica::origin::Origin;
-use replica::survey::Refusal;
-use replica::{Replica, TimeLimits};
 
 use super::disk_stages::disk_writer;
 use super::keep_alives::KeepAlives;

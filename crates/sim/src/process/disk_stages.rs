@@ -5,15 +5,13 @@ use std::path::Path;
 
 use apply::Input;
 use backend::DefragProgress;
+use datadir::origin::Origin;
+use datadir::received::{self, Rejection};
+use datadir::survey::Refusal;
+use datadir::{Installed, LogWriter, Persist, install_database};
 use platform::{Disk as _, MemDisk};
 use raft::Message;
-use replica::origin::Origin;
-use replica::received::{self, Rejection};
-use replica::survey::Refusal;
-use replica::{
-    DiskInput, DiskProgress, DiskWriter, Event, Installed, LogWriter, Persist, Preallocation,
-    PurgeOptions, install_database,
-};
+use replica::{DiskInput, DiskProgress, DiskWriter, Event, Preallocation, PurgeOptions};
 
 use super::boot::files_on;
 use super::space::GuardedDisk;

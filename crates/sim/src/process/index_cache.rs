@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use apply::Input;
 use cluster::Cluster;
+use datadir::DataDir;
+use datadir::boot::Start;
+use datadir::index_cache::IndexCache;
 use platform::Disk;
-use replica::boot::Start;
-use replica::data_dir::DataDir;
-use replica::index_cache::IndexCache;
 
 use super::boot::files_on;
 use super::{CommitInput, Exit, Process, Stage, disk_error};

@@ -2,10 +2,10 @@
 
 use backend::Bucket;
 use crc32c::crc32c_append;
+use datadir::DataDir;
+use datadir::invariants::{Finding, check_directory, check_records_from};
+use datadir::survey::Access;
 use platform::{MemDisk, Survival};
-use replica::data_dir::DataDir;
-use replica::invariants::{Finding, check_directory, check_records_from};
-use replica::survey::Access;
 
 use super::Process;
 use super::boot::files_on;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use datadir::Boot;
 use platform::{Disk, MemDisk};
 use raft::{Message, Snapshot};
-use replica::Boot;
 
 use super::Process;
 use super::boot::files_on;

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use api::etcdserverpb::AlarmType;
 use apply::{Command, DefragNeed, DiskSpace, Input, SlotAnswer, SlotReport, SlotStep};
+use datadir::{Ballast, DiskFullAction};
 use platform::{Call, Layer, Layered, MemDisk};
-use replica::{Ballast, DiskFullAction, Event, Preallocation};
+use replica::{Event, Preallocation};
 
 use super::boot::files_on;
 use super::{Exit, Process, Stage, disk_error};

@@ -7,12 +7,11 @@ use std::time::Duration;
 use backend::Backend;
 use cluster::Cluster;
 use cluster::remedy::Remedy;
+use datadir::boot::{self, Start};
+use datadir::restore::{self, Bump, Notice, OldData, Pending};
+use datadir::survey::Access;
+use datadir::{DIR_MODE, DataDir, FILE_MODE, founding};
 use platform::{Disk, File, MemDisk, Open, Survival};
-use replica::boot::{self, Start};
-use replica::data_dir::DataDir;
-use replica::restore::{self, Bump, Notice, OldData, Pending};
-use replica::survey::Access;
-use replica::{DIR_MODE, FILE_MODE, founding};
 
 use super::{Checked, INTERRUPTED, JOINED_LATE, START_TIME, Site, name_of};
 use crate::observer::Observer;

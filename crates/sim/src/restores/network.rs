@@ -7,10 +7,10 @@ use api::internal::{InternalRequestRef, OpRef};
 use api::key_value::KeyValueRef;
 use api::wire::Encode as _;
 use bytes::Bytes;
+use datadir::restore::{self, Answer, Record};
 use mvcc::RangeArgs;
 use prost::Message as _;
 use raft::{Message, SnapshotStatus};
-use replica::restore::{self, Answer, Record};
 use replica::{Event, Proposal};
 
 use super::machine::State;

@@ -1,7 +1,7 @@
 //! How the flags and the data directory of a node affect the startup and exit of its process.
 
-use replica::boot::{Start, accepts_learners};
-use replica::identity::has_seen_run;
+use cluster::has_seen_run;
+use datadir::boot::{Start, accepts_learners};
 use standby::StandbyFiles;
 
 use super::{Loss, NodeInCluster};

@@ -1,9 +1,9 @@
 //! The startup and exit of a member's process, with or without a power failure.
 
 use apply::LearnerSpace;
+use datadir::boot;
+use datadir::boot::Start;
 use platform::Survival;
-use replica::boot;
-use replica::boot::Start;
 
 use super::node::ApplyDelay;
 use super::{Action, Timer, World};

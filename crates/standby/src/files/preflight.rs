@@ -3,9 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use datadir::{DIR_MODE, DataDir, FILE_MODE};
 use platform::{Disk, File, Open};
-use replica::data_dir::DataDir;
-use replica::{DIR_MODE, FILE_MODE};
 
 use super::{Error, StandbyFiles};
 

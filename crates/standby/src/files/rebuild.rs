@@ -2,10 +2,9 @@
 
 use backend::Backend;
 use cluster::{Alarms, Cluster};
+use datadir::{DataDir, FILE_MODE, founding};
 use platform::{Disk, File, Open};
 use raft::HardState;
-use replica::data_dir::DataDir;
-use replica::{FILE_MODE, founding};
 use wal::Wal;
 
 use super::Error;

@@ -4,8 +4,8 @@
 use std::io;
 use std::time::Duration;
 
+use datadir::StateFile;
 use platform::Disk;
-use replica::data_dir::StateFile;
 
 use super::StandbyFiles;
 use crate::Announcement;
@@ -89,8 +89,8 @@ impl<D: Disk> StandbyFiles<D> {
 
 #[cfg(test)]
 mod tests {
+    use datadir::DataDir;
     use platform::MemDisk;
-    use replica::data_dir::DataDir;
 
     use super::*;
 

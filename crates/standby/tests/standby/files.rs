@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use datadir::DataDir;
 use platform::{Disk, File, MemDisk, MemFile, Open};
-use replica::data_dir::DataDir;
 use standby::StandbyFiles;
 
 const MB: u64 = 1_000_000;

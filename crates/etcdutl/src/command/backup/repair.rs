@@ -11,11 +11,11 @@ use backend::{Bucket, PageRepairer, Reader};
 use backup::{PointSpec, Target};
 use bolt::ReadTx;
 use cobra::Input;
+use datadir::survey::{Access, Locked, Refusal};
+use datadir::{CORRUPTED_QUARANTINE, DataDir};
 use mvcc::{CompactionProgress, Rev, Store};
 use platform::fs::{self, Stat as _};
 use platform::{Disk, OsDisk};
-use replica::data_dir::{CORRUPTED_QUARANTINE, DataDir};
-use replica::survey::{Access, Locked, Refusal};
 use serde_json::json;
 use stdio::stop::Stop;
 

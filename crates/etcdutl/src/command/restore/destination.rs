@@ -4,11 +4,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use cobra::Input;
+use datadir::restore::OldData;
+use datadir::{DIR_MODE, DataDir, StateFile};
 use platform::fs::{self, DirEntry, File, Stat as _, TryLockError};
 use platform::{Disk, Open, OsDisk};
-use replica::DIR_MODE;
-use replica::data_dir::{DataDir, StateFile};
-use replica::restore::OldData;
 
 use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
 use crate::command::{path_flag, quoted};

@@ -10,12 +10,11 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use datadir::restore::OldData;
+use datadir::survey::{Access, Locked};
+use datadir::{DIR_MODE, MEMBER, SET_ASIDE_PREFIX};
 use platform::fs::{self, DirEntry, Stat as _};
 use platform::{Disk, OsDisk};
-use replica::DIR_MODE;
-use replica::data_dir::{MEMBER, SET_ASIDE_PREFIX};
-use replica::restore::OldData;
-use replica::survey::{Access, Locked};
 
 use crate::command::quoted;
 use crate::database::{self, LockTimeout};

@@ -6,11 +6,11 @@
 use std::path::{Path, PathBuf};
 
 use cluster::Cluster;
+use datadir::boot::apply_entries;
+use datadir::survey::{Refusal, Rescue};
+use datadir::{DataDir, StateFile};
 use platform::OsDisk;
 use platform::fs::{self, Stat as _};
-use replica::boot::apply_entries;
-use replica::data_dir::{DataDir, StateFile};
-use replica::survey::{Refusal, Rescue};
 
 use crate::database::{Database, LockTimeout};
 use crate::failure::{Failure, Result};

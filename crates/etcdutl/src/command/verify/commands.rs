@@ -6,10 +6,10 @@ use backend::Bucket;
 use bolt::ReadTx;
 use bolt::salvage::{Loss, Salvage, State};
 use cobra::Input;
+use datadir::DataDir;
+use datadir::survey::Survey;
 use platform::fs;
 use platform::{MemDisk, OsDisk};
-use replica::data_dir::DataDir;
-use replica::survey::Survey;
 
 use crate::command::path_flag;
 

@@ -1,10 +1,10 @@
 //! Reports what keeps a member from using a database whose pages are intact.
 
 use cobra::Input;
+use datadir::DataDir;
+use datadir::invariants::Finding;
+use datadir::survey::{Mismatch, Refusal};
 use platform::OsDisk;
-use replica::data_dir::DataDir;
-use replica::invariants::Finding;
-use replica::survey::{Mismatch, Refusal};
 
 use super::commands::OTHER_COPY;
 use super::directory::Directory;

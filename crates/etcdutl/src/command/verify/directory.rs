@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use cobra::Input;
+use datadir::DataDir;
+use datadir::invariants::{Finding, check_directory};
+use datadir::survey::{Accepted, Access, Locked, Refusal, Survey};
 use platform::OsDisk;
 use platform::fs::{self, Stat as _};
-use replica::data_dir::DataDir;
-use replica::invariants::{Finding, check_directory};
-use replica::survey::{Accepted, Access, Locked, Refusal, Survey};
 use standby::StandbyFiles;
 
 use crate::command::{Out, data_dir, db_path, path, path_flag};

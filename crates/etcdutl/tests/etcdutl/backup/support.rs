@@ -9,9 +9,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use client::{Client, Config};
+use datadir::{DataDir, founding};
 use platform::OsDisk;
-use replica::data_dir::DataDir;
-use replica::founding;
 use server::settings::ExtraSettings;
 use server::{LaunchOptions, Member, MemberNotice, Url};
 use testkit::process::output_of;

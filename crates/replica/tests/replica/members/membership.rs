@@ -2,12 +2,13 @@
 
 use api::etcdserverpb::InternalRaftRequest;
 use api::membershippb::ClusterVersionSetRequest;
+use datadir::Boot;
 use prost::Message as _;
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Message,
     MessageType, Peer,
 };
-use replica::{Boot, ConfProposal, Effect, Event};
+use replica::{ConfProposal, Effect, Event};
 
 use super::{elect, from, leader, member_of, options, persists, run, step};
 

@@ -1,7 +1,8 @@
 //! A restart with a commit index that is behind the membership changes in the log.
 
+use datadir::Boot;
 use raft::{ConfChange, ConfState, Entry, EntryId, EntryType, HardState, Message, MessageType};
-use replica::{Boot, Effect, Event, Replica};
+use replica::{Effect, Event, Replica};
 
 use super::{from, options, persists, run, sent, step};
 

@@ -1,13 +1,13 @@
-//! Performs the I/O with which [restored members agree](replica::restore) before Raft starts.
+//! Performs the I/O with which [restored members agree](datadir::restore) before Raft starts.
 
 use std::time::Duration;
 
 use api::http::PeerEndpoint;
 use cluster::{Member, hex};
+use datadir::boot::{self, Start};
+use datadir::restore::{Answer, Doubt, Notice, Pending, Record};
 use futures_util::stream::{self, StreamExt as _};
 use platform::{Clock as _, OsClock, OsDisk};
-use replica::boot::{self, Start};
-use replica::restore::{Answer, Doubt, Notice, Pending, Record};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};

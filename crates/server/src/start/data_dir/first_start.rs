@@ -1,7 +1,7 @@
 //! Decides whether a member without a WAL bootstraps a new cluster or joins an existing one.
 
 use cluster::Cluster;
-use replica::boot::FirstStart;
+use datadir::boot::FirstStart;
 use transport::Tls;
 
 use crate::start::{discovery, join, resolve};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use replica::survey::{Cause, Refusal};
+use datadir::survey::{Cause, Refusal};
 use tracing::{info, warn};
 
 use crate::start::failure::StartFailure;

@@ -1,8 +1,8 @@
 //! Restarts a member from its existing data.
 
 use cluster::Correction;
+use datadir::boot::{Loaded, Opened, Start, State};
 use platform::Disk;
-use replica::boot::{Loaded, Opened, Start, State};
 use tracing::{info, warn};
 
 use crate::start::failure::StartFailure;

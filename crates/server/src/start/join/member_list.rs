@@ -4,8 +4,7 @@
 //! the quorum may need the joining member.
 // DIFF(etcd): etcd trusts the first response, and exits.
 
-use cluster::{Cluster, Member};
-use replica::TimeLimits;
+use cluster::{Cluster, Member, TimeLimits};
 use tokio::time::timeout;
 
 use crate::peers::hedging::hedged_request;

@@ -10,11 +10,11 @@ use api::key_value::KeyValueRef;
 use apply::Options;
 use backend::{Bucket, Committer, Reader};
 use cluster::Cluster;
+use datadir::boot::apply_entries;
+use datadir::survey::{SEARCHED_ENTRIES, has_last_write};
 use mvcc::Rev;
 use platform::OsDisk;
 use raft::Entry;
-use replica::boot::apply_entries;
-use replica::survey::{SEARCHED_ENTRIES, has_last_write};
 
 use super::Member;
 use crate::database::Database;

@@ -1,0 +1,16 @@
+//! Tests of a member's files, and of the startup from them.
+
+mod ballast;
+mod boot;
+mod directories;
+mod etcd_states;
+mod history;
+mod index_cache;
+mod invariants;
+mod pairing;
+mod repetition;
+mod replay;
+mod rescue;
+mod restore;
+mod startup;
+mod wal_reads;
