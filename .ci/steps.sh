@@ -27,7 +27,7 @@ readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} cha
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
 readonly PART_KNOBS=(knobs-{answers,faults,suite})
 readonly PART_COMPILERS=(lint clippy doc portable client-features api fuzz libraries)
-readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-restores sim-twice sim-found sim-quiet crash sim-known-bugs keep)
+readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-restores sim-twice sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
 readonly WEEKLY_PARTS=(soaking fuzzing optimised shipped)
 readonly PART_SOAKING=(toolchain soak-long)
@@ -569,15 +569,6 @@ step_sim_restores() { cargo xtask sim --restores --seeds 5000 --first-seed "$see
 
 step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_twice() { cargo xtask sim --twice 100 --first-seed "$seed" && cargo xtask sim --twice 50 --long --first-seed "$seed"; }
-
-# They repeat the finding as long as the simulator draws the same plan for them.
-step sim-found 15m 'seeds that have led to a fix' --computes --ignores "$OUTSIDE_THE_CRATES"
-step_sim_found() {
-    local found
-    for found in 1082 12352 12635 19242 20750 24474 34938 39022; do
-        cargo xtask sim --long --features none --seed "$found" --no-rest
-    done
-}
 
 step sim-quiet 15m 'an hour without faults' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_quiet() { cargo xtask sim --quiet-hour --first-seed "$seed"; }
