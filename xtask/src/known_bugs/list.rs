@@ -76,11 +76,11 @@ mod tests {
     #[test]
     fn a_line_may_have_arguments_for_the_search() {
         let bugs =
-            parse("# A comment.\n\nR1 a gap [sic] is appended\nR2 [--first-seed 7] a vote\n");
+            parse("# A comment.\n\nR1 a gap [sic] is appended\nR2 [--features none] a vote\n");
         let fields: Vec<_> =
             bugs.iter().map(|bug| (&*bug.name, bug.arguments.join(","), &*bug.text)).collect();
         let plain = ("R1", String::new(), "a gap [sic] is appended");
-        assert_eq!(fields, [plain, ("R2", "--first-seed,7".to_owned(), "a vote")]);
+        assert_eq!(fields, [plain, ("R2", "--features,none".to_owned(), "a vote")]);
     }
 
     #[test]
