@@ -2,6 +2,8 @@
 # Finds the test that hangs in a step of .ci/run. `cargo test` has no time limit, but it reports each test that has run for a minute.
 # .ci/steps.sh sets SLOW_TEST_SECONDS_MAX, the time that such a test has left.
 
+# A step that computes gets only spare processor time, so its tests have this many times as long.
+readonly COMPUTING_PATIENCE=6
 declare -A hung_test_of slow_since checked_at
 
 # slow_tests NAME: prints the line number and the name of each test that the step has reported as slow, and that has not ended since.

@@ -11,6 +11,7 @@ unset CI CI_MACHINE CARGO_TARGET_DIR "${!GIT_@}"
 mkfifo pipe
 printf '%s\n' 'counted 5' 'few 5' >.ci/floor
 cat >.ci/steps.sh <<'STEPS'
+declare -A LIMITS=([instant]=1s [short]=1m [long]=10m)
 DEFAULT_MINUTES_MAX=30
 SLOW_TEST_SECONDS_MAX=2
 CHECKS=(check bad-check)
@@ -22,48 +23,48 @@ PART_SECOND=(counted)
 WEEKLY_PARTS=(search)
 PART_SEARCH=(seeded)
 describe_machine() { cat machine; }
-step beside 1m 'ends only if an earlier step runs meanwhile' --computes
+step beside long 'ends only if an earlier step runs meanwhile' --computes
 step_beside() { exec 3>lock; flock 3; nice; [[ $(<pipe) == pass ]]; }
-step partner 1m 'tells the step beside it how to end' --waits
+step partner short 'tells the step beside it how to end' --waits
 step_partner() {
     exec 4>pipe
     if [[ $BESIDE == interrupt ]]; then kill -INT "$(<runner)"; sleep 600; fi
     echo "$BESIDE" >&4
 }
-step second 1m 'ends only if an earlier step that waits runs meanwhile' --waits
+step second short 'ends only if an earlier step that waits runs meanwhile' --waits
 step_second() { [[ $(<pipe) == pass ]]; }
-step tight 1m 'has deadlines, and ends only if a step runs beside it' --busy
+step tight short 'has deadlines, and ends only if a step runs beside it' --busy
 step_tight() { echo pass >pipe; }
-step alone 1m 'fails if the step in the background still runs'
+step alone short 'fails if the step in the background still runs'
 step_alone() { flock --nonblock lock true; }
-step waiter 1m 'waits for nothing' --waits
+step waiter short 'waits for nothing' --waits
 step_waiter() { true; }
-step late 1m 'must not begin before the build' --computes --needs build
+step late long 'must not begin before the build' --computes --needs build
 step_late() { [[ -e built ]]; }
-step third 1m 'fails unless an earlier step has been concluded' --waits
+step third short 'fails unless an earlier step has been concluded' --waits
 step_third() { grep --quiet --line-regexp -e partner -e second -e tight concluded; }
 record() { echo "$1" >>concluded; }
-step check 1m 'passes'
+step check short 'passes'
 step_check() { echo '!! a warning'; }
-step bad-check 1m 'fails'
+step bad-check short 'fails'
 step_bad_check() { false; }
-step bad 1m 'fails before its last command'
+step bad short 'fails before its last command'
 step_bad() { false; true; }
-step build 1m 'is needed' --always
+step build short 'is needed' --always
 step_build() { touch built; }
-step bad-build 1m 'is needed, and fails'
+step bad-build short 'is needed, and fails'
 step_bad_build() { false; }
-step unbuilt 1m 'needs what fails' --needs bad-build
+step unbuilt short 'needs what fails' --needs bad-build
 step_unbuilt() { true; }
-step counted 1m 'has totals' --needs build --totals 'all: '
+step counted short 'has totals' --needs build --totals 'all: '
 step_counted() { printf '%s\n' 'part: 9 passed, 0 failed' 'all: 1 passed, 0 failed, so far' 'all: 2 passed; 0 failed; more' 'all: 3 passed, 0 failed in 1 s'; }
-step few 1m 'stays below its floor' --totals ''
+step few short 'stays below its floor' --totals ''
 step_few() { echo '4 passed, 0 failed'; }
-step some-fail 1m 'has failed cases, but exits with 0' --totals ''
+step some-fail short 'has failed cases, but exits with 0' --totals ''
 step_some_fail() { echo '4 passed, 3 failed'; }
-step empty 1m 'runs no test' --totals ''
+step empty short 'runs no test' --totals ''
 step_empty() { echo '0 passed, 0 failed'; }
-step hanging 10m 'has a test that never ends, after slow ones that do'
+step hanging long 'has a test that never ends, after slow ones that do'
 step_hanging() {
     exec 3>lock
     flock 3
@@ -74,17 +75,17 @@ step_hanging() {
         'test a::hangs has been running for over 60 seconds' 'test a::hangs_not ... ok' | cat
     sleep 600
 }
-step endless 1s 'never ends'
+step endless instant 'never ends'
 step_endless() { sleep 600; }
-step untidy 1m 'leaves a child in another process group'
+step untidy short 'leaves a child in another process group'
 step_untidy() { set -m; exec 3>lock; flock 3; sleep 600 & }
-step interrupted 1m 'ends the run as Ctrl-C does'
+step interrupted short 'ends the run as Ctrl-C does'
 step_interrupted() { exec 3>lock; flock 3; kill -INT "$(<runner)"; sleep 600; }
-step skipping 1m 'leaves something out'
+step skipping short 'leaves something out'
 step_skipping() { printf '%s\n' 'skipped: IPv6' 'nothing skipped: here' '!! skipped: IPv6'; }
-step seeded 1m 'fails with the seed 7'
+step seeded short 'fails with the seed 7'
 step_seeded() { echo "drawn from $seed."; ((seed != 7)); }
-step signals 1m 'can be interrupted'
+step signals short 'can be interrupted'
 step_signals() { ! bash -c 'kill -INT $$'; }
 STEPS
 
@@ -169,6 +170,7 @@ chmod +x bin/tool
 touch prose/page.md src/committed.ignored
 PATH=$folder/bin:$PATH
 cat >.ci/steps.sh <<'STEPS'
+declare -A LIMITS=([short]=1m)
 DEFAULT_MINUTES_MAX=30
 SLOW_TEST_SECONDS_MAX=2
 CHECKS=()
@@ -177,11 +179,11 @@ PARTS=(only)
 PART_ONLY=(code prose tool)
 describe_machine() { cat machine; }
 note() { echo "$performed" >>ran; }
-step build 1m 'makes files' --always
+step build short 'makes files' --always
 step_build() { note; }
-step code 1m 'reads no documents' --needs build --ignores 'prose *.md'
+step code short 'reads no documents' --needs build --ignores 'prose *.md'
 step_code() { note; echo '!! a warning'; }
-step prose 1m 'reads everything' --totals ''
+step prose short 'reads everything' --totals ''
 step_prose() {
     note
     case ${MISHAP:-} in
@@ -191,7 +193,7 @@ step_prose() {
     esac
     echo '2 passed, 0 failed'
 }
-step tool 1m 'uses a program' --ignores prose
+step tool short 'uses a program' --ignores prose
 step_tool() { note; uses_program tool no-such-package; }
 STEPS
 commit() { git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit --quiet --allow-empty --message test; }

@@ -1,9 +1,12 @@
 # shellcheck shell=bash disable=SC2034,SC2154 # .ci/run reads the lists, and sets `seed`.
 # The steps of .ci/run. They need Rust, a C compiler, Go, Python, Node and a JDK with Maven, and install the smaller tools.
 #
-# A step's time limit is about three times what it takes on a fresh machine with two cores, downloads included. A line of output
-# that begins with "!! " or "skipped: " is repeated at the end of the run. In CI, a skip fails its step unless .ci/skips lists it.
+# A line of output that begins with "!! " or "skipped: " is repeated at the end of the run. In CI, a skip fails its step unless
+# .ci/skips lists it.
 
+# The time limit of each class only has to catch a hang. Give a step at least three times what it takes on a fresh machine with two
+# cores, downloads included. A step that computes gets only spare processor time, so it needs six times as much again.
+declare -rA LIMITS=([short]=25m [medium]=60m [long]=270m)
 readonly DEFAULT_MINUTES_MAX=25
 # With the first minute, this is twice the limit of a wait in a test, so a wait that fails can still say what it has waited for.
 readonly SLOW_TEST_SECONDS_MAX=180
@@ -125,7 +128,7 @@ from_conda() {
 
 # Checks.
 
-step toolchain 10m 'the Rust of rust-toolchain.toml is there, and so is room on the disk' --always
+step toolchain short 'the Rust of rust-toolchain.toml is there, and so is room on the disk' --always
 step_toolchain() {
     local needed_gb=15 free_gb
     # Rustup may be set to install nothing unasked.
@@ -138,19 +141,19 @@ step_toolchain() {
     fi
 }
 
-step keep 10m 'the compiled dependencies go into the cache, from which "toolchain" restores them in a new clone' --always
+step keep short 'the compiled dependencies go into the cache, from which "toolchain" restores them in a new clone' --always
 step_keep() { bash .ci/dependencies.sh keep "$target" "$cache/dependencies"; }
 
-step fmt 2m 'rustfmt would change nothing' --ignores "$DOCUMENTS"
+step fmt short 'rustfmt would change nothing' --ignores "$DOCUMENTS"
 step_fmt() { cargo fmt --all --check -- --color never || { echo 'To format the code, run: cargo fmt --all'; false; }; }
 
-step markdown 3m 'mdformat would change nothing' --ignores '*.rs'
+step markdown short 'mdformat would change nothing' --ignores '*.rs'
 step_markdown() { bash .ci/markdown --check || { echo 'To format the documents, run: .ci/markdown'; false; }; }
 
-step tidy 3m 'the rules of this repository'
+step tidy short 'the rules of this repository'
 step_tidy() { cargo xtask tidy; }
 
-step site 15m 'the manual builds as a site, and its links work'
+step site short 'the manual builds as a site, and its links work'
 step_site() {
     local version=0.5.2
     if ! from_conda mdbook "$version"; then
@@ -160,13 +163,13 @@ step_site() {
     cargo xtask site
 }
 
-step runner 3m '.ci/run itself, with made-up steps' --totals 'runner: ' --waits --ignores "$DOCUMENTS *.rs"
+step runner short '.ci/run itself, with made-up steps' --totals 'runner: ' --waits --ignores "$DOCUMENTS *.rs"
 step_runner() {
     from_debian pkill procps
     bash .ci/run-test.sh
 }
 
-step workflow 10m 'actionlint on the workflow files, and the scripts of releases' --ignores "$DOCUMENTS *.rs"
+step workflow short 'actionlint on the workflow files, and the scripts of releases' --ignores "$DOCUMENTS *.rs"
 step_workflow() {
     local version=1.7.12
     if ! from_conda actionlint "$version"; then
@@ -177,7 +180,7 @@ step_workflow() {
     bash .ci/release-test.sh
 }
 
-step deny 20m 'licences, sources, bans and advisories of the dependencies' --always
+step deny short 'licences, sources, bans and advisories of the dependencies' --always
 step_deny() {
     local version=0.19.0 checks=(bans licenses sources)
     if ! from_conda cargo-deny "$version"; then
@@ -192,24 +195,24 @@ step_deny() {
     cargo-deny --locked --workspace check --hide-inclusion-graph "${checks[@]}"
 }
 
-step lint 25m 'the code in Go, Python, JavaScript and shell' --computes --ignores '*.md *.rs'
+step lint long 'the code in Go, Python, JavaScript and shell' --computes --ignores '*.md *.rs'
 step_lint() {
     from_debian shellcheck
     bash .ci/lint
 }
 
-step clippy 40m 'clippy, with the features for tests' --computes --ignores "$BACKGROUND"
+step clippy long 'clippy, with the features for tests' --computes --ignores "$BACKGROUND"
 step_clippy() { cargo clippy --locked --workspace --all-targets --all-features -- -D warnings; }
 
-step doc 10m 'rustdoc has no warnings' --computes --ignores "$BACKGROUND $CRATES_TESTS"
+step doc medium 'rustdoc has no warnings' --computes --ignores "$BACKGROUND $CRATES_TESTS"
 step_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps; }
 
-step portable 15m 'clippy for macOS and Windows, without the features for tests' --computes --ignores "$BACKGROUND $(other_tests)"
+step portable long 'clippy for macOS and Windows, without the features for tests' --computes --ignores "$BACKGROUND $(other_tests)"
 step_portable() { cargo xtask portable; }
 
 # Tests. One build serves them and the programs in `tests`. `cargo xtask` would compile each of these with other features again.
 
-step build 50m 'the debug build of all programs and tests' --always
+step build medium 'the debug build of all programs and tests' --always
 step_build() { cargo build --locked --workspace --all-targets; }
 
 install_for_tests() {
@@ -237,7 +240,7 @@ readme_tests() {
     without_privileges cargo test --workspace --locked --no-fail-fast
 }
 
-step tests 60m "the README's test command, without privileges" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
+step tests medium "the README's test command, without privileges" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
 step_tests() {
     ETCD_FRONT_DOOR_THREADS=1 readme_tests
     # Only root can run this one.
@@ -245,17 +248,17 @@ step_tests() {
 }
 
 # Optimised code stands for a much faster machine, on which a test that relies on slow work fails.
-step tests-optimised 120m "the README's test command with opt-level 3" --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
+step tests-optimised long "the README's test command with opt-level 3" --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
 step_tests_optimised() { CARGO_TARGET_DIR=$target/optimised CARGO_PROFILE_DEV_OPT_LEVEL=3 readme_tests; }
 
-step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS" \
+step tests-threads short 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS" \
     --busy --ignores "$DOCUMENTS $(other_programs)"
 step_tests_threads() {
     install_for_tests
     ETCD_FRONT_DOOR_THREADS=32 cargo test --workspace --locked --no-fail-fast --test member --test client
 }
 
-step client-features 20m 'the client without TLS, without the resolver, and without both' --needs build --totals "$TEST_TOTALS" \
+step client-features long 'the client without TLS, without the resolver, and without both' --needs build --totals "$TEST_TOTALS" \
     --computes --ignores "$BACKGROUND $(other_programs tests/plain-client)"
 step_client_features() {
     local feature
@@ -266,23 +269,23 @@ step_client_features() {
     cargo test --locked --package plain-client --features alone
 }
 
-step quick-tests 30m 'the tests of the crates that start no etcd process' --totals "$TEST_TOTALS"
+step quick-tests medium 'the tests of the crates that start no etcd process' --totals "$TEST_TOTALS"
 step_quick_tests() {
     cargo test --workspace --locked --no-fail-fast --exclude={etcd,client,proxy,raftexample,ui}
 }
 
-step chains 10m 'certificate chains against Go' --needs build --totals "$TEST_TOTALS" --computes \
+step chains medium 'certificate chains against Go' --needs build --totals "$TEST_TOTALS" --computes \
     --ignores "$DOCUMENTS $(other_programs)"
 step_chains() { bash conformance/chains.sh -seed "$seed"; }
 
-step raft-scripts 3m "etcd's scripts for the raft library" --needs build --totals '' --waits --ignores "$DOCUMENTS"
+step raft-scripts short "etcd's scripts for the raft library" --needs build --totals '' --waits --ignores "$DOCUMENTS"
 step_raft_scripts() { "$debug/raft-scripts"; }
 
-step peers 15m 'members of etcd as peers of the crates transport and raft' --needs build --totals 'peers: ' \
+step peers short 'members of etcd as peers of the crates transport and raft' --needs build --totals 'peers: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/peers)"
 step_peers() { "$debug/peers"; }
 
-step manual 15m "the commands of the manual's pages" --needs build --totals 'manual: ' \
+step manual short "the commands of the manual's pages" --needs build --totals 'manual: ' \
     --waits --ignores "$BACKGROUND $(other_tests tests/manual)"
 step_manual() {
     install_for_tests
@@ -309,14 +312,14 @@ install_for_chart() {
 }
 
 # Several clusters run on the node at once, and would starve a step with deadlines.
-step chart 75m 'the Helm chart and the recipe for kubeadm, on a real Kubernetes' --needs 'build release' --totals 'chart: ' \
+step chart long 'the Helm chart and the recipe for kubeadm, on a real Kubernetes' --needs 'build release' --totals 'chart: ' \
     --busy --ignores "$BACKGROUND $(other_tests tests/chart dist)"
 step_chart() {
     install_for_chart
     "$debug/chart" --ours "$target/release/etcd"
 }
 
-step kubeadm 60m 'the recipe for kubeadm on three nodes, with a join and an upgrade' --needs 'build release' --totals 'chart: ' \
+step kubeadm medium 'the recipe for kubeadm on three nodes, with a join and an upgrade' --needs 'build release' --totals 'chart: ' \
     --busy --ignores "$BACKGROUND $(other_tests tests/chart dist) charts"
 step_kubeadm() {
     install_for_chart
@@ -325,7 +328,7 @@ step_kubeadm() {
 }
 
 # Its first run compiles the API server, which would starve a step with deadlines.
-step kube 90m "Kubernetes' storage tests, and API servers with quotas, moves and takeovers" --needs 'build release' --totals 'kube: ' \
+step kube long "Kubernetes' storage tests, and API servers with quotas, moves and takeovers" --needs 'build release' --totals 'kube: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/kube)"
 step_kube() {
     from_debian curl
@@ -338,45 +341,45 @@ with_knobs() { QUORATE_KNOB_SEED=$seed "$@"; }
 
 # Samples of the long suites. Those with an argument test the binaries in that folder.
 
-step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: ' --waits
+step chart-sample short 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: ' --waits
 step_chart_sample() {
     install_for_chart
     "$debug/chart" --ours "$debug/etcd" --only objects
 }
 
-step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: ' --waits
+step conformance-sample short "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: ' --waits
 step_conformance_sample() {
     from_debian curl
     from_debian strace
     "$debug/conformance" --ours "${1:-$debug}/etcd" cli runtime gateway auth turns handover mixed-random spellings
 }
 
-step answers-sample 15m "the answers to random requests, beside etcd's" --needs build --totals 'conformance: ' --waits
+step answers-sample short "the answers to random requests, beside etcd's" --needs build --totals 'conformance: ' --waits
 step_answers_sample() { with_knobs "$debug/conformance" --ours "$debug/etcd" --seed "$seed" random-answers; }
 
-step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: ' --waits
+step cases-sample short "taking over etcd's directories and clusters" --needs build --totals 'cases: ' --waits
 step_cases_sample() {
     from_debian curl
     "$debug/cases" --ours "${1:-$debug}/etcd" startup/openshift-pod operation/{signals,different-restores} \
         takeover/{authentication-is-on,questions-about-users,restored-and-grown,restored-cluster}
 }
 
-step suite-sample 15m "three of etcd's own tests" --needs build --totals 'suite: ' --waits
+step suite-sample short "three of etcd's own tests" --needs build --totals 'suite: ' --waits
 step_suite_sample() {
     with_knobs "$debug/suite" --ours "$debug/etcd" --etcdctl ours common TestKVPut TestTxnSucc TestLeaseGrantAndList
 }
 
-step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: ' --waits
+step faults-sample short 'a leader is killed under load' --needs build --totals 'faults: ' --waits
 step_faults_sample() { "$debug/faults" --ours "${1:-$debug}/etcd" --story kill-leader; }
 
-step twins-sample 10m 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --busy
+step twins-sample short 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --busy
 step_twins_sample() { "$debug/twins" --ours "$debug/etcd" --cell continents --burst={locks,times-to-live,watchers,many-streams}; }
 
 # What a release ships. It differs from all other builds in its C library and its LTO.
 
 static_binaries() { echo "$target/dist/linux-$(dpkg --print-architecture)"; }
 
-step static 150m "a release's static binaries, and its archive in an empty root; needs root" --needs build --totals 'dist: ' --always --busy
+step static long "a release's static binaries, and its archive in an empty root; needs root" --needs build --totals 'dist: ' --always --busy
 step_static() {
     from_debian curl
     rustup target add "$(uname -m)-unknown-linux-musl"
@@ -384,22 +387,22 @@ step_static() {
     "$debug/dist" --check --arch "$(dpkg --print-architecture)" archive
 }
 
-step static-conformance 25m 'conformance-sample with the static binaries' --needs static --totals 'conformance: ' --waits
+step static-conformance short 'conformance-sample with the static binaries' --needs static --totals 'conformance: ' --waits
 step_static_conformance() { step_conformance_sample "$(static_binaries)"; }
 
-step static-cases 15m 'cases-sample with the static binaries' --needs static --totals 'cases: ' --waits
+step static-cases short 'cases-sample with the static binaries' --needs static --totals 'cases: ' --waits
 step_static_cases() { step_cases_sample "$(static_binaries)"; }
 
-step static-faults 10m 'faults-sample with the static binaries' --needs static --totals 'faults: ' --waits
+step static-faults short 'faults-sample with the static binaries' --needs static --totals 'faults: ' --waits
 step_static_faults() { step_faults_sample "$(static_binaries)"; }
 
 # The long suites.
 
-step known-bugs 30m 'clusters with etcd members find the known bugs' --needs build --totals 'known-bugs: ' \
+step known-bugs medium 'clusters with etcd members find the known bugs' --needs build --totals 'known-bugs: ' \
     --waits --ignores "$BACKGROUND"
 step_known_bugs() { cargo xtask known-bugs etcd twins; }
 
-step release 30m 'the release build' --always --busy
+step release medium 'the release build' --always --busy
 step_release() {
     cargo build --locked --release --workspace --bin={etcd,etcdctl,raftexample,cost}
     # etcdutl depends on a crate that is also a cdylib, which changes how cargo compiles shared dependencies for LTO. After
@@ -407,7 +410,7 @@ step_release() {
     cargo build --locked --release --workspace --bin etcdutl
 }
 
-step cost 10m 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: ' \
+step cost short 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: ' \
     --ignores "$DOCUMENTS $(other_tests tests/cost)"
 step_cost() {
     from_debian valgrind
@@ -415,7 +418,7 @@ step_cost() {
     cargo xtask cost
 }
 
-step dist 25m 'the archive, the crates and the Debian package' --needs 'build release' --totals 'dist: ' \
+step dist short 'the archive, the crates and the Debian package' --needs 'build release' --totals 'dist: ' \
     --waits --ignores "$(other_tests dist)"
 step_dist() {
     from_debian curl
@@ -424,7 +427,7 @@ step_dist() {
     "$debug/dist" --check --binaries "$target/release" archive crates deb
 }
 
-# conformance_step GROUP LIMIT DESCRIPTION: declares the step for a group of the parts of `conformance`.
+# conformance_step GROUP CLASS DESCRIPTION: declares the step for a group of the parts of `conformance`.
 conformance_step() {
     step "conformance-$1" "$2" "$3" --needs 'build release' --totals 'conformance: ' \
         --waits --ignores "$DOCUMENTS $(other_tests tests/conformance)"
@@ -436,7 +439,7 @@ run_conformance() {
     "$debug/conformance" --seed "$seed" --all "$1"
 }
 
-conformance_step clients 50m 'clients in several languages, the gateway, users, TLS and HTTP/2'
+conformance_step clients medium 'clients in several languages, the gateway, users, TLS and HTTP/2'
 step_conformance_clients() {
     from_debian /usr/lib/postgresql/15/bin/initdb postgresql-15
     from_debian nghttp nghttp2-client
@@ -444,19 +447,19 @@ step_conformance_clients() {
     run_conformance clients
 }
 
-conformance_step members 40m 'clusters with members of etcd, the doctor and the migration'
+conformance_step members medium 'clusters with members of etcd, the doctor and the migration'
 step_conformance_members() { run_conformance members; }
 
-conformance_step programs 30m "etcd's tools and files, and backups"
+conformance_step programs medium "etcd's tools and files, and backups"
 step_conformance_programs() { run_conformance programs; }
 
-conformance_step monitoring 25m 'metrics, alerts, traces and the web page'
+conformance_step monitoring short 'metrics, alerts, traces and the web page'
 step_conformance_monitoring() {
     from_debian chromium
     run_conformance monitoring
 }
 
-step cases 40m "situations of etcd's users" --needs 'build release' --totals 'cases: ' \
+step cases medium "situations of etcd's users" --needs 'build release' --totals 'cases: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/cases)"
 step_cases() {
     install_for_tests
@@ -465,7 +468,7 @@ step_cases() {
     "$debug/cases" --except remedies
 }
 
-step remedies 20m 'the commands that our programs advise, pasted into a shell' --needs 'build release' --totals 'cases: ' \
+step remedies short 'the commands that our programs advise, pasted into a shell' --needs 'build release' --totals 'cases: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/cases)"
 step_remedies() {
     install_for_tests
@@ -476,22 +479,22 @@ step_remedies() {
     "$debug/cases" remedies
 }
 
-step suite 55m "etcd's own tests" --needs 'build release' --totals 'suite: ' \
+step suite medium "etcd's own tests" --needs 'build release' --totals 'suite: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/suite)"
 step_suite() { "$debug/suite"; }
 
-step integration 40m "etcd's integration tests, with members that are processes" --needs 'build release' --totals 'suite: ' \
+step integration medium "etcd's integration tests, with members that are processes" --needs 'build release' --totals 'suite: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/suite)"
 step_integration() { "$debug/suite" integration; }
 
-step faults 25m 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: ' \
+step faults short 'kills, cut links and failing disks' --needs 'build release' --totals 'faults: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
 step_faults() {
     install_for_tests
     "$debug/faults" --seed "$seed"
 }
 
-step faults-chart 30m "the same faults with the Helm chart's default flags" --needs 'build release' --totals 'faults: ' \
+step faults-chart medium "the same faults with the Helm chart's default flags" --needs 'build release' --totals 'faults: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
 step_faults_chart() {
     install_for_tests
@@ -499,7 +502,7 @@ step_faults_chart() {
     "$debug/faults" --chart --seed "$seed"
 }
 
-step soak 20m 'eight minutes of load, churn and faults, in which nothing may keep growing' --needs 'build release' --totals 'soak: ' \
+step soak short 'eight minutes of load, churn and faults, in which nothing may keep growing' --needs 'build release' --totals 'soak: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/soak tests/workload)"
 step_soak() {
     install_helm
@@ -515,25 +518,25 @@ run_power() {
     "$debug/power" --seed "$seed" "$@"
 }
 
-step power 25m 'power cuts below ext4, XFS and Btrfs; needs root' --needs 'build release' --totals 'power: ' \
+step power short 'power cuts below ext4, XFS and Btrfs; needs root' --needs 'build release' --totals 'power: ' \
     --waits --ignores "$DOCUMENTS $(other_tests tests/power)"
 step_power() { run_power; }
 
 # Up to 28 members run at once, and their times are compared.
-step twins 40m 'whatever etcd serves over long links and on slow disks' --needs 'build release' --totals 'twins: ' \
+step twins medium 'whatever etcd serves over long links and on slow disks' --needs 'build release' --totals 'twins: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/twins)"
 step_twins() {
     from_debian strace
     "$debug/twins" --seed "$seed"
 }
 
-step robustness 20m "etcd's robustness suite" --needs 'build release' --totals 'robustness: ' \
+step robustness short "etcd's robustness suite" --needs 'build release' --totals 'robustness: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/robustness)"
 step_robustness() { "$debug/robustness" --last-release; }
 
 # The suites with tiny knobs. The debug build needs the processors, and each suite shares its folder with its run on the release build.
 
-step knobs-answers 40m "the answers to random requests with tiny knobs, beside etcd's" --needs build --totals 'conformance: ' \
+step knobs-answers medium "the answers to random requests with tiny knobs, beside etcd's" --needs build --totals 'conformance: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/conformance)"
 step_knobs_answers() {
     local each
@@ -542,44 +545,44 @@ step_knobs_answers() {
     done
 }
 
-step knobs-faults 45m 'kills, cut links and failing disks with tiny knobs' --needs build --totals 'faults: ' \
+step knobs-faults medium 'kills, cut links and failing disks with tiny knobs' --needs build --totals 'faults: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/faults crates/sim)"
 step_knobs_faults() {
     install_for_tests
     with_knobs "$debug/faults" --ours "$debug/etcd" --seed "$seed"
 }
 
-step knobs-suite 45m "etcd's common tests with tiny knobs" --needs build --totals 'suite: ' \
+step knobs-suite medium "etcd's common tests with tiny knobs" --needs build --totals 'suite: ' \
     --busy --ignores "$DOCUMENTS $(other_tests tests/suite)"
 step_knobs_suite() { with_knobs "$debug/suite" --ours "$debug/etcd" --etcdctl official common; }
 
 # The simulator. Each limit leaves time for its build.
 
-step sim 20m 'clusters with mixed features under random faults' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim long 'clusters with mixed features under random faults' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim() { cargo xtask sim --seeds 2000 --first-seed "$seed"; }
 
-step sim-long 25m 'long runs with many calls' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim-long long 'long runs with many calls' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_long() { cargo xtask sim --long --seeds 400 --first-seed "$seed"; }
 
-step sim-mistakes 15m "an operator's mistakes" --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim-mistakes long "an operator's mistakes" --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_mistakes() { cargo xtask sim --mistakes --seeds 300 --first-seed "$seed"; }
 
-step sim-restores 45m 'sequences of restores and forced starts' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim-restores long 'sequences of restores and forced starts' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_restores() { cargo xtask sim --restores --seeds 5000 --first-seed "$seed"; }
 
-step sim-twice 15m 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim-twice long 'a seed gives the same run in two processes' --totals 'twice: ' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_twice() { cargo xtask sim --twice 100 --first-seed "$seed" && cargo xtask sim --twice 50 --long --first-seed "$seed"; }
 
-step sim-quiet 15m 'an hour without faults' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim-quiet long 'an hour without faults' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_quiet() { cargo xtask sim --quiet-hour --first-seed "$seed"; }
 
-step crash 25m 'the disk states that a power failure can leave' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
+step crash long 'the disk states that a power failure can leave' --totals '' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_crash() { cargo xtask crash --images 100000 --first-seed "$seed"; }
 
-step sim-known-bugs 30m 'the simulator finds the known bugs' --totals 'known-bugs: ' --computes --ignores "$OUTSIDE_THE_CRATES"
+step sim-known-bugs long 'the simulator finds the known bugs' --totals 'known-bugs: ' --computes --ignores "$OUTSIDE_THE_CRATES"
 step_sim_known_bugs() { cargo xtask known-bugs sim; }
 
-step api 30m "the programs in each release's manual and examples, on today's crates" --totals 'api: ' \
+step api long "the programs in each release's manual and examples, on today's crates" --totals 'api: ' \
     --computes --ignores "$DOCUMENTS $(other_tests)"
 step_api() {
     install_for_tests
@@ -592,11 +595,11 @@ run_fuzz() {
     cargo xtask fuzz parsers --seed "$seed" "$@"
 }
 
-step fuzz 20m 'the fuzz targets of the parsers compile, and each runs for some seconds' --totals 'fuzz: ' \
+step fuzz long 'the fuzz targets of the parsers compile, and each runs for some seconds' --totals 'fuzz: ' \
     --computes --ignores "$BACKGROUND $(other_tests)"
 step_fuzz() { run_fuzz --seconds 3; }
 
-step libraries 20m 'the comparison of the libraries with their peers passes rustfmt and clippy' --computes \
+step libraries long 'the comparison of the libraries with their peers passes rustfmt and clippy' --computes \
     --ignores "$DOCUMENTS $(other_tests bench)"
 step_libraries() {
     local manifest=bench/libraries/Cargo.toml
@@ -608,17 +611,17 @@ step_libraries() {
 
 # The long searches. With its builds, each part must end within the six hours that GitHub gives a job.
 
-step soak-long 270m 'four hours of load, churn and faults' --needs 'build release' --totals 'soak: ' --busy
+step soak-long long 'four hours of load, churn and faults' --needs 'build release' --totals 'soak: ' --busy
 step_soak_long() {
     install_helm
     "$debug/soak" --for 4h --chart --seed "$seed"
 }
 
-step power-long 90m 'ten times as many power cuts' --needs 'build release' --totals 'power: ' --waits
+step power-long long 'ten times as many power cuts' --needs 'build release' --totals 'power: ' --waits
 step_power_long() { run_power --cuts 10; }
 
-step fuzz-long 170m 'ten minutes for each fuzz target' --totals 'fuzz: ' --waits
+step fuzz-long long 'ten minutes for each fuzz target' --totals 'fuzz: ' --waits
 step_fuzz_long() { run_fuzz --release --seconds 600; }
 
-step fuzz-http2 30m 'http2 against the crate h2, on generated frames' --busy
+step fuzz-http2 medium 'http2 against the crate h2, on generated frames' --busy
 step_fuzz_http2() { cargo xtask fuzz http2 --first-seed "$seed" --executions 10000000; }
