@@ -68,7 +68,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
         .collect();
     let mut findings = Vec::new();
     check_rust(&texts, &rust, &mut findings);
-    check_manifests(&texts, &mut findings);
+    check_manifests(root, &texts, &mut findings);
     targets::check(&texts, &rust, &mut findings);
     layers::check(&texts, &rust, &mut findings);
     manual::check(&texts, &mut findings);
@@ -113,23 +113,19 @@ fn crate_of(path: &str) -> &str {
     relative_path.unwrap_or(path).split('/').next().unwrap_or_default()
 }
 
-fn check_manifests(texts: &[Text], findings: &mut Vec<Finding>) {
-    let content =
-        |path: &str| texts.iter().find(|text| text.path == path).map(|text| &text.content);
+fn check_manifests(root: &Path, texts: &[Text], findings: &mut Vec<Finding>) {
     let manifests = texts.iter().filter(|text| text.path.ends_with("/Cargo.toml"));
     // Some packages have a workspace of their own, because they need more than Rust and a C
     // compiler.
     for text in manifests.filter(|text| !text.content.contains("\n[workspace]\n")) {
         manifest::check(&text.path, crate_of(&text.path), &text.content, findings);
     }
-    // Clippy reads only one configuration for a package, so each deterministic crate has a copy.
-    let reference_config = content(&format!("crates/{}/clippy.toml", manifest::DETERMINISTIC[0]));
-    for name in manifest::DETERMINISTIC {
+    // Clippy reads only one configuration for a package, so the deterministic crates share raft's.
+    for name in manifest::DETERMINISTIC.iter().filter(|name| **name != "raft") {
         let path = format!("crates/{name}/clippy.toml");
-        let copy = content(&path);
-        if copy.is_none() || copy != reference_config {
-            let message = "deterministic crates have the same clippy.toml, word for word";
-            findings.push(Finding::new(&path, 1, message.to_owned()));
+        let target = "../raft/clippy.toml";
+        if !fs::read_link(root.join(&path)).is_ok_and(|link| link == Path::new(target)) {
+            findings.push(Finding::new(&path, 1, format!("must be a symbolic link to {target}")));
         }
     }
 }
