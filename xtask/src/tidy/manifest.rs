@@ -70,8 +70,7 @@ const DETERMINISTIC_MAY_USE: &[&str] = &[
 ];
 
 /// The deterministic crates that share state with readers, and may use `parking_lot` for that.
-pub(crate) const PARKING_LOT_USERS: &[&str] = &["backend", "lease", "mvcc"];
-pub(crate) const PARKING_LOT: &str = "parking_lot";
+const PARKING_LOT_USERS: &[&str] = &["backend", "lease", "mvcc"];
 
 fn rank(name: &str) -> Option<usize> {
     RANKS.iter().position(|names| names.contains(&name))
@@ -105,7 +104,7 @@ pub(crate) fn check(path: &str, dir: &str, text: &str, findings: &mut Vec<Findin
                 format!("{dir} (rank {crate_rank}) must not depend on {name} (rank {other})"),
             ),
             None if DETERMINISTIC.contains(&dir) => {
-                let is_allowed_lock = PARKING_LOT_USERS.contains(&dir) && name == PARKING_LOT;
+                let is_allowed_lock = PARKING_LOT_USERS.contains(&dir) && name == "parking_lot";
                 if !is_allowed_lock && !DETERMINISTIC_MAY_USE.contains(&name) {
                     report(line, format!("{dir} is deterministic and must not use {name}"));
                 }

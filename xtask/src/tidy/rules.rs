@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::Finding;
-use super::manifest::{DETERMINISTIC, PARKING_LOT, PARKING_LOT_USERS};
+use super::manifest::DETERMINISTIC;
 use super::source::{Mention, Source, mentions};
 use super::words;
 
@@ -12,7 +12,9 @@ const FILE_LINES_MAX: usize = 1000;
 /// `max_width` of rustfmt, which does not wrap comments itself.
 const COMMENT_WIDTH_MAX: usize = 100;
 
-/// What a deterministic crate must not name, including everything below these paths.
+/// What a deterministic crate must not name outside its tests, including everything below these
+/// paths. Its `clippy.toml` denies single types, and [`super::manifest`] its dependencies. Clippy
+/// cannot deny a module or a keyword, spare the tests, or keep its lint from being switched off.
 const FORBIDDEN: &[&str] = &[
     "std::env",
     "std::fs",
@@ -20,25 +22,13 @@ const FORBIDDEN: &[&str] = &[
     "std::os",
     "std::process",
     "std::thread",
-    "std::hash::RandomState",
-    "std::collections::hash_map::RandomState",
-    "std::sync::Barrier",
-    "std::sync::Condvar",
     "std::sync::LazyLock",
-    "std::sync::Mutex",
-    "std::sync::OnceLock",
-    "std::sync::RwLock",
     "std::sync::mpsc",
-    "std::time::Instant",
-    "std::time::SystemTime",
-    "Instant::now",
-    "SystemTime::now",
-    "tokio",
-    "rand",
-    "fastrand",
-    "getrandom",
     "async",
     "await",
+    "clippy::all",
+    "clippy::disallowed_types",
+    "clippy::style",
 ];
 
 /// Checks the rules for all text files.
@@ -118,6 +108,7 @@ pub(crate) fn check_rust(
             report(number, format!("{word}: do it, or file an issue"));
         }
     }
+    // The lints of the workspace do not reach the packages outside it, such as `fuzz`.
     for word in ["dbg!", "todo!", "unimplemented!"] {
         for number in lines_with(&source.code, word) {
             report(number, format!("{word} is for work in progress"));
@@ -238,7 +229,8 @@ fn check_mentions(krate: &str, source: &Source, report: &mut impl FnMut(usize, S
         if path.ends_with("::*") {
             report(*line, format!("{path}: name what you import"));
         }
-        // Tests may count allocations, and `testkit` has their allocator.
+        // Any crate can switch the lint `unsafe_code` off. Tests may count allocations, and
+        // `testkit` has their allocator.
         if path == "unsafe" && !matches!(krate, "platform" | "bolt" | "testkit") {
             report(*line, "unsafe belongs into platform, bolt and testkit only".to_owned());
         }
@@ -248,14 +240,10 @@ fn check_mentions(krate: &str, source: &Source, report: &mut impl FnMut(usize, S
         let is_below = |root: &&&str| {
             path.strip_prefix(**root).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
         };
-        // A single word, such as a variable, is not a module.
-        let is_word = !path.contains("::") && !matches!(path.as_str(), "async" | "await");
-        let is_fine = is_word || path == "std::thread::panicking";
-        if !is_fine && let Some(root) = FORBIDDEN.iter().find(is_below) {
+        if path != "std::thread::panicking"
+            && let Some(root) = FORBIDDEN.iter().find(is_below)
+        {
             report(*line, format!("{krate} is deterministic and must not name {root}"));
-        }
-        if path.starts_with(PARKING_LOT) && !PARKING_LOT_USERS.contains(&krate) {
-            report(*line, format!("{krate} is deterministic and must not lock"));
         }
         let is_map = |name| matches!(name, Some("HashMap" | "HashSet"));
         let mut names = path.rsplit("::");
@@ -344,11 +332,9 @@ mod tests {
         for (text, message) in [
             ("use std::{fs, io};", "std::fs"),
             ("fn f() { std::thread::spawn(g); }", "std::thread"),
-            ("use std::time::{Duration, Instant};", "std::time::Instant"),
-            ("fn f() { Instant::now(); }", "Instant::now"),
             ("async fn f() {}", "async"),
-            ("use tokio::net::TcpStream;", "tokio"),
-            ("use std::sync::{Arc, Mutex};", "std::sync::Mutex"),
+            ("use std::sync::{Arc, mpsc};", "std::sync::mpsc"),
+            ("#[expect(clippy::disallowed_types)] struct A;", "clippy::disallowed_types"),
         ] {
             let expected = format!("a.rs:1: raft is deterministic and must not name {message}\n");
             assert_eq!(check("raft", text), expected, "{text}");
@@ -359,27 +345,12 @@ mod tests {
             ""
         );
         assert_eq!(check("raft", "#[cfg(test)]\nmod tests { use std::fs; }"), "");
-        assert_eq!(check("mvcc", "use parking_lot::RwLock;"), "");
-        assert_eq!(
-            check("apply", "use parking_lot::RwLock;"),
-            "a.rs:1: apply is deterministic and must not lock\n"
-        );
     }
 
     #[test]
-    fn the_protocols_have_no_clock_socket_thread_or_chance() {
+    fn the_protocols_have_no_socket_or_thread() {
         for krate in ["http2", "grpc"] {
-            for word in [
-                "std::time::Instant",
-                "std::time::SystemTime",
-                "std::net::TcpStream",
-                "std::os::fd::OwnedFd",
-                "std::thread::spawn",
-                "tokio::time::sleep",
-                "rand::random",
-                "fastrand::u8",
-                "std::hash::RandomState",
-            ] {
+            for word in ["std::net::TcpStream", "std::os::fd::OwnedFd", "std::thread::spawn"] {
                 let output = check(krate, &format!("fn f() {{ {word}(); }}"));
                 assert!(output.contains("is deterministic"), "{krate}: {word}");
             }
