@@ -20,6 +20,7 @@ pub mod hashes;
 pub mod hex_id;
 mod initial;
 mod json;
+mod leader_timer;
 pub mod lineage;
 mod member;
 mod names;
@@ -41,6 +42,7 @@ pub use conf_change::{ConfChangeError, MembershipChange, is_member_id};
 pub use contact::Contact;
 pub use denylist::removal;
 pub use initial::{InitialCluster, parse_urls};
+pub use leader_timer::LeaderTimer;
 pub use member::{
     Attributes, JsonError, Member, SHADOW_NAME, cluster_id, hex, member_id, members_from_json,
     members_to_json, promote_context,

@@ -1,4 +1,4 @@
-//! The state file with what the comparisons have found. It keeps a member stopped across a restart,
+//! The state file with what the audits have found. It keeps a member stopped across a restart,
 //! and has the evidence for a later tie.
 //!
 //! It cannot be a record in the database, which is the file in doubt, nor in the journal of
@@ -22,9 +22,9 @@ pub struct Confirmation {
     pub index: u64,
 }
 
-/// What a member remembers of its comparisons when it restarts.
+/// What a member remembers of its audits when it restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct Findings {
     /// The standing with which it starts.
     pub standing: Standing,
     /// In a tie, the voters on the other side.
@@ -33,7 +33,33 @@ pub struct Memory {
     pub confirmation: Option<Confirmation>,
 }
 
-impl Memory {
+impl Findings {
+    /// Reads the file. One that another member has left counts as missing.
+    ///
+    /// # Errors
+    /// If the disk fails, or the file is corrupted.
+    pub fn load<D: Disk>(files: &DataDir<D>, member_id: u64) -> io::Result<Self> {
+        let Some(bytes) = files.read(StateFile::Comparison)? else { return Ok(Self::default()) };
+        let (owner, findings) = Self::decode(&bytes).ok_or(io::ErrorKind::InvalidData)?;
+        Ok(if owner == member_id { findings } else { Self::default() })
+    }
+
+    /// Replaces the file durably.
+    ///
+    /// # Errors
+    /// If the disk fails. The call may be repeated.
+    pub fn store<D: Disk>(&self, files: &DataDir<D>, member_id: u64) -> io::Result<()> {
+        let rest = self.encode();
+        let text = format!("{}\n{rest}", first_line(member_id, &rest));
+        files.replace(StateFile::Comparison, text.as_bytes())
+    }
+
+    /// The findings once a snapshot has replaced the data.
+    #[must_use]
+    pub fn after_snapshot(self) -> Self {
+        Self { standing: self.standing.after_snapshot(), confirmation: None, ..self }
+    }
+
     /// Three lines, of which the last two may be empty.
     fn encode(&self) -> String {
         let standing = self.standing.to_header().unwrap_or_default();
@@ -44,8 +70,14 @@ impl Memory {
         format!("{standing}\n{opponents}\n{}\n", confirmation.unwrap_or_default())
     }
 
-    fn decode(text: &str) -> Option<Self> {
-        let mut lines = text.lines();
+    /// Also returns the ID of the member that has written the file.
+    fn decode(bytes: &[u8]) -> Option<(u64, Self)> {
+        let (first, rest) = str::from_utf8(bytes).ok()?.split_once('\n')?;
+        let owner = u64::from_str_radix(first.split(' ').nth(1)?, 16).ok()?;
+        if first != first_line(owner, rest) {
+            return None;
+        }
+        let mut lines = rest.lines();
         let standing = Standing::from_header(Some(lines.next()?.as_bytes()));
         let opponents = lines.next()?.split_whitespace().map(|id| id.parse().ok());
         let confirmation = match Vec::from_iter(lines.next()?.split_whitespace())[..] {
@@ -59,50 +91,7 @@ impl Memory {
             }
             _ => None,
         };
-        Some(Self { standing, opponents: opponents.collect::<Option<_>>()?, confirmation })
-    }
-}
-
-/// The file with a member's [`Memory`].
-#[derive(Clone, Debug)]
-pub struct Marker<D> {
-    files: DataDir<D>,
-    member_id: u64,
-    memory: Memory,
-}
-
-impl<D: Disk> Marker<D> {
-    /// Reads the file. One that is damaged, or was left by another member, counts as missing.
-    pub fn load(files: DataDir<D>, member_id: u64) -> Self {
-        let bytes = files.read(StateFile::Comparison).ok().flatten().unwrap_or_default();
-        let parts = str::from_utf8(&bytes).unwrap_or_default().split_once('\n');
-        let intact = parts.filter(|(first, rest)| *first == first_line(member_id, rest));
-        let memory = intact.and_then(|(_, rest)| Memory::decode(rest)).unwrap_or_default();
-        Self { files, member_id, memory }
-    }
-
-    /// The data directory.
-    pub fn files(&self) -> &DataDir<D> {
-        &self.files
-    }
-
-    /// What the file says.
-    pub fn memory(&self) -> &Memory {
-        &self.memory
-    }
-
-    /// Replaces the file durably, unless it has this content.
-    ///
-    /// # Errors
-    /// If the disk fails. The call may be repeated.
-    pub fn update(&mut self, memory: Memory) -> io::Result<()> {
-        if memory != self.memory {
-            let rest = memory.encode();
-            let text = format!("{}\n{rest}", first_line(self.member_id, &rest));
-            self.files.replace(StateFile::Comparison, text.as_bytes())?;
-            self.memory = memory;
-        }
-        Ok(())
+        Some((owner, Self { standing, opponents: opponents.collect::<Option<_>>()?, confirmation }))
     }
 }
 

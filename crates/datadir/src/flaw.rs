@@ -30,7 +30,7 @@ pub enum Flaw {
 
 /// A search for a [`Flaw`].
 #[derive(Clone, Copy, Debug)]
-pub struct Witness {
+pub struct FlawSearch {
     /// The last confirmation of the data.
     pub confirmation: Option<Confirmation>,
     /// The revision that the comparison has covered.
@@ -39,16 +39,11 @@ pub struct Witness {
     pub reads_wal: bool,
 }
 
-impl Witness {
+impl FlawSearch {
     /// Returns the flaw that the files prove. `committed` is the member's present commit index.
     ///
     /// This may read the whole database and the whole WAL. The member may be running.
-    pub fn examine<D: Disk>(
-        self,
-        files: &DataDir<D>,
-        reader: &Reader,
-        committed: u64,
-    ) -> Option<Flaw> {
+    pub fn run<D: Disk>(self, files: &DataDir<D>, reader: &Reader, committed: u64) -> Option<Flaw> {
         if let Some(Confirmation { hash: confirmed, .. }) = self.confirmation
             && let Ok((hash, _)) = reader.hash_kv(confirmed.revision)
             && hash.compact_revision == confirmed.compact_revision

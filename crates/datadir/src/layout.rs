@@ -49,7 +49,7 @@ pub enum StateFile {
     RevisionAges,
     /// The position of a long pass of the scrub.
     Scrub,
-    /// What the [comparisons](crate::findings) of the member's data have found.
+    /// What the [audits](crate::findings) of the member's data have found.
     Comparison,
     /// Exists if a backup process has ever reported to the member.
     Backup,

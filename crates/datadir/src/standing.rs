@@ -1,6 +1,6 @@
 //! What a member knows about its own data, and tells its peers.
 
-/// What the comparisons have shown about a member's own data.
+/// What the audits have shown about a member's own data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
     /// It has not been compared since the member has started. The member serves, but is not
@@ -63,6 +63,17 @@ impl Standing {
             Self::Unverified | Self::Copied | Self::Sound | Self::Doubted => Self::Copied,
             Self::Disputed | Self::DisputedCopy => Self::DisputedCopy,
             Self::Outvoted => Self::Outvoted,
+        }
+    }
+
+    /// Whether an audit or a snapshot can lead to that standing. A member that is stopped or a copy
+    /// stays so until it is found sound or, as a copy, wrong.
+    #[must_use]
+    pub fn may_become(self, next: Self) -> bool {
+        match next {
+            Self::Sound | Self::Outvoted => true,
+            _ if self == Self::Outvoted => false,
+            _ => self.is_copy() <= next.is_copy() && self.is_tied() <= next.is_tied(),
         }
     }
 

@@ -3,11 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
+use audit::History;
 use datadir::survey::{Access, Refusal};
 use datadir::{CORRUPTED_QUARANTINE, DataDir, FILE_MODE, StateFile};
 use platform::{Disk, File, Open};
 
-use crate::History;
 use crate::journal::{Journal, Stage};
 use crate::local_data::{add_missing_checksum, last_applied};
 
@@ -154,11 +154,6 @@ impl<D: Disk> HealFiles<D> {
             (None, _) if journal.meta.is_provisional || !has_data => false,
             (None, _) => *wal_dir != self.0.default_wal_dir() || !disk.exists(wal_dir)?,
         })
-    }
-
-    /// Whether the database was deleted. A running member would go on writing to an unlinked file.
-    pub(crate) fn is_database_gone(&self) -> bool {
-        self.0.disk.exists(&self.0.database_path()).is_ok_and(|exists| !exists)
     }
 
     /// Where another member's database is received. Startup removes a file of this name.

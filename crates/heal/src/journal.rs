@@ -1,10 +1,11 @@
 //! The persistent state of self-healing, as four lines of text: the stage, the cluster, its
 //! members, and metadata ([`JournalMeta`]).
 
+use audit::History;
 use cluster::{Cluster, Member};
 use serde::{Deserialize, Serialize};
 
-use crate::{History, Repairs, Replacement};
+use crate::{Repairs, Replacement};
 
 /// The stage of self-healing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@
 //! permanently, so no quorum can count a vote or an entry that it has lost.
 //!
 //! Two conditions guard a copy and a replacement. The other voters must have a quorum without the
-//! member, and their [`History`] must contain all that the member holds. Otherwise the member keeps
+//! member, and their [`History`](audit::History) must contain all that the member holds. Otherwise the member keeps
 //! its data, runs if it can, and raises an alarm.
 //!
 //! ```text
@@ -22,19 +22,16 @@
 //! ```
 //!
 //! Raft cannot tell two histories apart, so its messages pass only between members that
-//! [`History::admits`].
+//! [`History::admits`](audit::History::admits).
 //!
 //! [`Precheck`] and [`StartupRecovery`] (startup recovery) decide before the member starts, and
-//! [`Monitor`] while it runs. They record each stage in a journal ([`HealFiles`]) before they act
-//! on it, so each step can be retried after a crash.
+//! [`Monitor`] while it runs, by what the [auditor](audit::Auditor) finds. They record each stage
+//! in a journal ([`HealFiles`]) before they act on it, so each step can be retried after a crash.
 //!
 //! | term | meaning |
 //! |---|---|
-//! | [`HashCheck`] | a comparison of the newest revision, with a check of pages and reports |
-//! | [`PeerReport`] | the status report of a member with self-healing about its own data |
-//! | [`PeerResponses`] | a peer's responses: its status report and its hash |
 //! | current | having just completed a linearizable read |
-//! | healthy | not found corrupted by its last hash check |
+//! | healthy | not found corrupted by its last audit |
 //! | diverged | having a history that contradicts this member's |
 //! | term checksum | the checksum of a term's first request; it tells terms of one number apart |
 //! | unlisted peer | a process that dials a recovering member, and is in no member list |
@@ -43,27 +40,17 @@
 mod blocker;
 mod copy;
 mod files;
-mod hash_check;
-mod history;
 mod journal;
 mod local_data;
 mod monitor;
-mod peer_report;
 mod precheck;
 mod recovery;
-mod reservation;
 mod status;
-mod successor;
 
 pub use blocker::{Blocker, HealRejection, LearnerLimit};
 pub use copy::revision_to_compare;
 pub use files::{HealFiles, Loss, is_data_loss, recorded_wal_dir};
-pub use hash_check::{HashCheck, HashCheckResult, check_pages};
-pub use history::History;
-pub use monitor::{Action, MemberState, Monitor, MonitorOptions};
-pub use peer_report::{PeerReport, PeerResponses};
+pub use monitor::{Action, MemberState, Monitor};
 pub use precheck::Precheck;
 pub use recovery::{Answer, Join, Round, StartupConfig, StartupRecovery, Step};
-pub use replica::comparison::PeerHash;
-pub use status::{LastHashCheck, Repairs, Replacement, Status};
-pub use successor::is_replaced;
+pub use status::{LastAudit, Repairs, Replacement, Status};

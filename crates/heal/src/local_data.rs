@@ -2,6 +2,7 @@
 
 use std::io;
 
+use audit::History;
 use backend::ConsistentIndex;
 use datadir::boot::check_all_pages;
 use datadir::survey::{Survey, WalContents};
@@ -9,8 +10,6 @@ use datadir::{DataDir, founding};
 use mvcc::KvHash;
 use platform::Disk;
 use raft::EntryId;
-
-use crate::History;
 
 /// The data that a replacement would discard.
 #[derive(Clone, Debug, Default)]

@@ -5,12 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use audit::PeerReport;
 use cluster::Member;
 use datadir::DataDir;
 use platform::Disk;
 
+use crate::HealFiles;
 use crate::journal::{Journal, Stage};
-use crate::{HealFiles, PeerReport};
 
 /// The check before an ordinary start. The caller queries [`Precheck::urls`] for their status
 /// reports, and waits only briefly unless [`Precheck::is_in_doubt`].

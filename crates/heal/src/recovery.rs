@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use audit::{History, Reservation, Response, successor};
 use bytes::Bytes;
 use cluster::lineage::succeeds;
 use cluster::{Cluster, Member, PeerRelease, Version};
@@ -25,10 +26,7 @@ pub use self::join::Join;
 use self::repair::Repair;
 use crate::journal::{Journal, JournalMeta, Stage};
 use crate::local_data::LocalData;
-use crate::reservation::Reservation;
-use crate::{
-    Blocker, HealFiles, HealRejection, History, LearnerLimit, PeerResponses, Replacement, successor,
-};
+use crate::{Blocker, HealFiles, HealRejection, LearnerLimit, Replacement};
 
 /// The backoff between replacements starts at one second, and doubles this many times, to 17
 /// minutes.
@@ -87,7 +85,7 @@ pub struct Round {
     /// The responses by URL.
     pub answers: BTreeMap<String, Answer>,
     /// The peers' responses for [`StartupRecovery::revision_to_compare`], if there is one, by URL.
-    pub peer_responses: BTreeMap<String, PeerResponses>,
+    pub peer_responses: BTreeMap<String, Response>,
     /// The URLs of the peers that report their cluster as fenced by a failover.
     pub superseded_urls: BTreeSet<String>,
     /// The URLs of the peers in startup recovery whose [`StartupRecovery::cluster_id`] is 0, and
@@ -100,6 +98,13 @@ pub struct Round {
     /// The highest cluster version that a member has reported, if
     /// [`StartupRecovery::needs_releases`].
     pub cluster_version: Option<Version>,
+}
+
+impl Round {
+    /// Whether the member at this URL has caught up in this cluster.
+    fn is_current(&self, url: &str, cluster: &Cluster) -> bool {
+        matches!(self.answers.get(url), Some(Answer::Current(remote)) if remote.id() == cluster.id())
+    }
 }
 
 /// What the owner of a [`StartupRecovery`] does next.
@@ -305,7 +310,7 @@ impl<D: Disk> StartupRecovery<D> {
     }
 
     /// The revision at which each responding peer must also be queried for its hash and status
-    /// ([`PeerResponses`]).
+    /// ([`Response`]).
     pub fn revision_to_compare(&self) -> Option<i64> {
         let local_data =
             if self.is_data_proven_replicated { None } else { self.local_data.as_ref() };
@@ -495,13 +500,12 @@ impl<D: Disk> StartupRecovery<D> {
         round: &Round,
         condition: impl Fn(&Member, &str) -> bool,
     ) -> bool {
-        let is_current = |url: &String| match round.answers.get(url) {
-            Some(Answer::Current(remote)) => remote.id() == cluster.id(),
-            _ => false,
-        };
         let others = cluster.voters().filter(|voter| !self.is_local(voter));
         let matching_voters = others.filter(|voter| {
-            voter.peer_urls.iter().any(|url| is_current(url) && condition(voter, url))
+            voter
+                .peer_urls
+                .iter()
+                .any(|url| round.is_current(url, cluster) && condition(voter, url))
         });
         cluster.is_quorum(matching_voters.count())
     }
@@ -598,7 +602,7 @@ impl<D: Disk> StartupRecovery<D> {
             self.files.quarantine_data()?;
         }
         let source =
-            round.peer_responses.get(current_peer.url).and_then(|peer| peer.peer_report.as_ref());
+            round.peer_responses.get(current_peer.url).and_then(|peer| peer.report.as_ref());
         self.take_data_from(current_peer.cluster, new, source.map(|report| &report.history))
     }
 
@@ -629,8 +633,7 @@ impl<D: Disk> StartupRecovery<D> {
             let list = round.answers.get(*url).and_then(|response| self.member_list(response));
             peer.is_current && list.is_some()
         });
-        current_peers
-            .find_map(|(_, peer)| peer.peer_report.as_ref()?.history.reservations.find(&urls))
+        current_peers.find_map(|(_, peer)| peer.report.as_ref()?.history.reservation_for(&urls))
     }
 
     /// The member's URLs as the cluster has last listed them, or else as the flags give them.

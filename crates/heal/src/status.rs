@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use audit::Verdict;
 use serde::{Deserialize, Serialize};
-
-use crate::HashCheckResult;
 
 /// The state of a member's self-healing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// Whether the member only reports what it would do.
     pub is_dry_run: bool,
-    /// The last hash check of this process.
-    pub last_hash_check: Option<LastHashCheck>,
-    /// The number of hash checks of this process, by result.
-    pub hash_checks: BTreeMap<HashCheckResult, u64>,
+    /// The last audit of this process.
+    pub last_audit: Option<LastAudit>,
+    /// The number of audits of this process, by verdict.
+    pub audits: BTreeMap<Verdict, u64>,
     /// What is wrong and what the operator should do, if the member cannot recover by itself.
     pub alarm: Option<String>,
     /// The repairs that this data directory has seen.
@@ -26,15 +25,15 @@ pub struct Status {
     pub last_replacement: Option<Replacement>,
 }
 
-/// The result of a hash check.
+/// The result of an audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LastHashCheck {
+pub struct LastAudit {
     /// When it ended, as the time since the Unix epoch.
     pub time: Duration,
     /// The revision that was compared.
     pub revision: i64,
     /// What it has found.
-    pub result: HashCheckResult,
+    pub verdict: Verdict,
 }
 
 /// The repairs that a data directory has seen.

@@ -8,7 +8,7 @@ use backend::Bucket;
 
 use crate::digest::Digest;
 use crate::digests::Entry;
-use crate::index::{Cursor, Span};
+use crate::index::{Cursor, Index, KeyState, Span};
 use crate::view::View;
 use crate::{Error, Rev};
 
@@ -179,6 +179,28 @@ fn add_tombstones(view: &View<'_>, revision: i64, hasher: &mut Hasher) -> Result
     Ok(())
 }
 
+/// Whether etcd finds no key at `revision`.
+pub(crate) fn is_hashed_as_empty(view: &View<'_>, revision: i64) -> Result<bool, Error> {
+    if revision < view.shared.compact_rev() {
+        return Err(Error::Compacted);
+    }
+    let span = Span::new(b"", b"\0").expect("a span without end is never empty");
+    let mut cursor = Cursor::default();
+    let mut is_found = false;
+    while !is_found && !cursor.is_done() {
+        let index = view.shared.index.read();
+        index.walk(&span, &mut cursor, revision, knobs::KEYS_PER_LOCK.get(), |key, state| {
+            is_found = is_found || is_found_by_etcd(&index, key, state, revision);
+        });
+    }
+    Ok(!is_found)
+}
+
+/// When etcd hashes, it overlooks a key that was deleted and put again at the hashed revision.
+fn is_found_by_etcd(index: &Index, key: &[u8], state: KeyState, revision: i64) -> bool {
+    state.created < revision || index.get(key, revision - 1).is_none()
+}
+
 /// The result of [`live_revisions`].
 struct LiveRevisions {
     any_key_exists: bool,
@@ -193,8 +215,8 @@ fn live_revisions(view: &View<'_>, revision: i64, compact_rev: i64) -> LiveRevis
     let mut retained_revisions = Vec::new();
     while !cursor.is_done() {
         let index = view.shared.index.read();
-        index.walk(&span, &mut cursor, revision, knobs::KEYS_PER_LOCK.get(), |_, state| {
-            any_key_exists = true;
+        index.walk(&span, &mut cursor, revision, knobs::KEYS_PER_LOCK.get(), |key, state| {
+            any_key_exists = any_key_exists || is_found_by_etcd(&index, key, state, revision);
             if state.modified.main <= compact_rev {
                 retained_revisions.push(state.modified);
             }

@@ -166,6 +166,15 @@ impl Reader {
         })
     }
 
+    /// Whether etcd hashes this revision as one without keys. It then hashes all records that it
+    /// has, also those that a compaction is removing.
+    ///
+    /// # Errors
+    /// If the revision is compacted.
+    pub fn is_hashed_as_empty(&self, revision: i64) -> Result<bool, Error> {
+        self.read(|view| hash::is_hashed_as_empty(&view, revision))
+    }
+
     /// The hashes of the last compactions, oldest first; at most 10.
     #[must_use]
     pub fn compaction_hashes(&self) -> Vec<KvHash> {

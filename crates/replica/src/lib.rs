@@ -15,7 +15,6 @@
 pub mod admission;
 mod apply_progress;
 mod backlog;
-pub mod comparison;
 mod disk_writer;
 mod forwarded;
 mod held_appends;

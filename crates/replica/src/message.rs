@@ -152,11 +152,9 @@ pub enum Event {
     /// This member is short of disk space, and these voters have more. It transfers leadership to
     /// one of them, and does not request it back. Apply repeats this for as long as it holds.
     ShortOfSpace(Vec<u64>),
-    /// This member's data is suspect, and that of these voters is not. It transfers leadership to
-    /// one of them.
-    Outvoted(Vec<u64>),
-    /// The comparisons with the other members have shown this about the member's data.
-    Compared(crate::comparison::Standing),
+    /// Whether this member's data lets it lead. If not, it transfers leadership, and leads only if
+    /// the others cannot elect a leader.
+    MayLead(bool),
     /// Stop accepting proposals, and transfer leadership if another member can take it. The owner
     /// should keep the replica running while [`crate::Replica::is_handing_over`], up to a timeout
     /// of its own.

@@ -40,7 +40,7 @@ const STRANGER_WAIT: u32 = 4;
 
 /// What Raft knows when a message arrives or a tick passes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct RaftState {
     /// The leader, or [`raft::NONE`].
     pub(crate) leader: u64,
     pub(crate) is_only_voter: bool,
@@ -52,8 +52,6 @@ pub(crate) struct Standing {
 pub struct MissedMembers {
     ids: wal::Metadata,
     peers: BTreeMap<u64, Peer>,
-    /// Whether the member was restored itself, and so checks strangers.
-    is_restored: bool,
     ticks_without_leader: u32,
 }
 
@@ -83,8 +81,10 @@ impl MissedMembers {
         };
         let files = &loaded.storage.dir;
         let is_first_start = hard_state.term <= founding::TERM && before_first.index > 0;
+        // Any snapshot from etcd leaves an empty file, which is no sign of a restore.
+        let is_restored = is_first_start || !matches!(Origin::load(files), Ok(None));
         // A failover takes over the client URLs.
-        if !(is_first_start || files.has(StateFile::Origin)) || files.has(StateFile::Failover) {
+        if !is_restored || files.has(StateFile::Failover) {
             return None;
         }
         let has_unique_id = Record::is_unique_id(files, loaded.cluster.id());
@@ -102,42 +102,31 @@ impl MissedMembers {
         let mut check = Self {
             ids: wal::Metadata { node_id: loaded.member_id, cluster_id: loaded.cluster.id() },
             peers: absent.map(|member| (member.id, Peer::default())).collect(),
-            is_restored: is_first_start || Origin::load(files).is_ok_and(|origin| origin.is_some()),
             ticks_without_leader: 0,
         };
         check.record_appended(None, entries);
-        (!check.is_complete()).then_some(check)
-    }
-
-    /// Whether nothing is left to check.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.peers.is_empty() && !self.is_restored
+        Some(check)
     }
 
     /// Whether Raft may receive this message. `is_member` tells whether Raft knows its sender.
-    pub(crate) fn admits(
-        &mut self,
-        message: &Message,
-        is_member: bool,
-        standing: Standing,
-    ) -> bool {
+    pub(crate) fn admits(&mut self, message: &Message, is_member: bool, state: RaftState) -> bool {
         use MessageType::{App, Heartbeat, Prop, Snap};
-        if standing.leader != raft::NONE {
+        if state.leader != raft::NONE {
             self.ticks_without_leader = 0;
         }
         // A proposal may come from a process that wants to join.
-        if self.is_restored && !is_member && message.msg_type != Prop {
-            let has_waited = self.ticks_without_leader >= STRANGER_WAIT * standing.election_ticks;
-            return message.from == standing.leader || (has_waited && !standing.is_only_voter);
+        if !is_member && message.msg_type != Prop {
+            let has_waited = self.ticks_without_leader >= STRANGER_WAIT * state.election_ticks;
+            return message.from == state.leader || (has_waited && !state.is_only_voter);
         }
         let Some(peer) = self.peers.get_mut(&message.from) else { return true };
         peer.has_called = true;
-        standing.leader != self.ids.node_id && matches!(message.msg_type, App | Heartbeat | Snap)
+        state.leader != self.ids.node_id && matches!(message.msg_type, App | Heartbeat | Snap)
     }
 
     /// Queries the peers that have sent a message. A missed member may have been restored since.
-    pub(crate) fn tick(&mut self, standing: Standing, out: &mut Vec<Effect>) {
-        self.ticks_without_leader = match standing.leader {
+    pub(crate) fn tick(&mut self, state: RaftState, out: &mut Vec<Effect>) {
+        self.ticks_without_leader = match state.leader {
             raft::NONE => self.ticks_without_leader.saturating_add(1),
             _ => 0,
         };

@@ -262,40 +262,8 @@ impl Replica {
             Event::LogRead { follower, index, excerpt } => {
                 self.handle_log_read(follower, index, *excerpt);
             }
-            Event::Peer(message) if message.term > PEER_TERM_MAX => {}
-            Event::Peer(message)
-                if message.msg_type == MessageType::Prop
-                    && message.entries.iter().any(datadir::survey::sets_newer_version) => {}
-            Event::Peer(mut message) => {
-                if !self.identity_admits(&message, out) {
-                    return;
-                }
-                if !self.exited_peers.is_empty()
-                    && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
-                {
-                    self.exited_peers.clear();
-                }
-                if self.declines(&message) || self.intercept_checked(&message, out) {
-                    return;
-                }
-                self.record_contact(&message);
-                if self.backlog.is_some() && !self.admit_message(&mut message, out) {
-                    return;
-                }
-                if self.former_leader_ticks > 0 && leadership::is_premature_vote(&message) {
-                    return;
-                }
-                if message.msg_type == MessageType::Prop && self.should_defer_conf_change(&message)
-                {
-                    self.deferred_conf_change =
-                        Some((self.options.change_ticks, Box::new(message)));
-                    return;
-                }
-                if message.msg_type == MessageType::Prop
-                    && self.proposes_removal_of_last_voter(&message)
-                {
-                    return;
-                }
+            Event::Peer(message) => {
+                let Some(message) = self.admit_peer_message(message, out) else { return };
                 // Raft rejects other invalid messages, without any effect.
                 if let Err(err @ raft::Error::LogLost { .. }) = self.node.step(message) {
                     out.push(Effect::Fatal(err));
@@ -336,13 +304,44 @@ impl Replica {
                 let reason = self.detect_low_space(successors);
                 self.transfer_leadership(&mut [reason], out);
             }
-            Event::Outvoted(successors) => {
-                self.placement.nominees = successors;
-                self.transfer_leadership(&mut [Some(Reason::Outvoted)], out);
-            }
-            Event::Compared(standing) => self.placement.standing = standing,
+            Event::MayLead(may_lead) => self.placement.is_distrusted = !may_lead,
             Event::Stop => self.handle_stop(out),
         }
+    }
+
+    /// Returns a peer's message if Raft may have it now.
+    #[inline(always)]
+    fn admit_peer_message(
+        &mut self,
+        mut message: Message,
+        out: &mut Vec<Effect>,
+    ) -> Option<Message> {
+        let is_proposal = message.msg_type == MessageType::Prop;
+        let is_harmful = message.term > PEER_TERM_MAX
+            || (is_proposal && message.entries.iter().any(datadir::survey::sets_newer_version));
+        if is_harmful || !self.identity_admits(&message, out) {
+            return None;
+        }
+        if !self.exited_peers.is_empty()
+            && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
+        {
+            self.exited_peers.clear();
+        }
+        if self.declines(&message) || self.intercept_checked(&message, out) {
+            return None;
+        }
+        self.record_contact(&message);
+        if self.backlog.is_some() && !self.admit_message(&mut message, out) {
+            return None;
+        }
+        if self.former_leader_ticks > 0 && leadership::is_premature_vote(&message) {
+            return None;
+        }
+        if is_proposal && self.should_defer_conf_change(&message) {
+            self.deferred_conf_change = Some((self.options.change_ticks, Box::new(message)));
+            return None;
+        }
+        (!is_proposal || !self.proposes_removal_of_last_voter(&message)).then_some(message)
     }
 
     /// Passes on what a peer's message says about who leads, or should lead.
@@ -500,9 +499,6 @@ impl Replica {
                 out.push(Effect::Apply(message.entries));
             }
             _ if message.msg_type == MessageType::Snap => {
-                if self.placement.standing.is_contradicted() {
-                    return self.handle_snapshot_sent(message.to, raft::SnapshotStatus::Failure);
-                }
                 let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
                 self.receivers.insert(message.to, index);
                 out.push(Effect::SendSnapshot(message));

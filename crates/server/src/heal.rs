@@ -1,6 +1,6 @@
 //! `--self-heal`: performs the network and disk I/O for the decisions of [`heal`].
 //!
-//! Startup recovery ([`recovery`]) runs before the member starts, and [`monitor`] while it runs. A
+//! Startup recovery ([`recovery`]) runs before the member starts, and [`monitor`] with each audit. A
 //! member that detects corruption cannot shut down gracefully, because that would write to the
 //! corrupted database. It records the corruption and exits ([`CorruptionExit`]), and the next
 //! startup repairs or replaces it. In a dry run only the monitor runs.
@@ -8,7 +8,7 @@
 pub(crate) mod donor;
 mod metrics;
 pub(crate) mod monitor;
-mod pages;
+pub(crate) mod pages;
 mod peer_query;
 mod recovery;
 mod self_report;

@@ -3,9 +3,7 @@
 
 pub(crate) mod backup_marker;
 pub(crate) mod cluster_version;
-pub(crate) mod comparison;
 pub(crate) mod defrag_slots;
-mod leader_timer;
 pub(crate) mod nospace_cause;
 pub(crate) mod peer_releases;
 pub(crate) mod redundancy;

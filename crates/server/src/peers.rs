@@ -3,6 +3,7 @@
 pub(crate) mod emptied;
 pub(crate) mod forwarder;
 mod handler;
+pub(crate) mod hash_query;
 pub(crate) mod hedging;
 pub(crate) mod http_client;
 pub(crate) mod members;

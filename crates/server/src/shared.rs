@@ -1,6 +1,7 @@
 //! What a member's threads share: queues, state, and helpers for spawning and for fatal errors.
 
 pub(crate) mod applied_index;
+pub(crate) mod audit_link;
 pub(crate) mod failpoint;
 pub(crate) mod fatal;
 pub(crate) mod heal_record;

@@ -6,6 +6,7 @@ pub(crate) mod data_dir;
 pub(crate) mod discovery;
 pub(crate) mod failure;
 pub(crate) mod force_flag;
+mod initial_check;
 mod join;
 pub(crate) mod old_peers;
 pub(crate) mod peer_access;

@@ -1,11 +1,11 @@
 //! The threads of a member. Each has a module with a function `start`, and [`Threads`] stops them
 //! in order.
 //!
-//! Consensus is a task on the thread `peers`. The acceptors are in [`crate::ports`], and the thread
-//! `self-heal` is in [`crate::heal`].
+//! Consensus is a task on the thread `peers`. The acceptors are in [`crate::ports`].
 
 pub(crate) mod access_log;
 pub(crate) mod apply;
+pub(crate) mod audit;
 pub(crate) mod certificate_check;
 pub(crate) mod client_io;
 pub(crate) mod commit;
@@ -33,11 +33,11 @@ use rpc::{AccessLog, Inbox, ReactorMessage};
 use transport::Transport;
 
 use self::access_log::AccessLogWriter;
+use self::audit::AuditHandle;
 use self::certificate_check::CertificateCheck;
 use self::consensus::ConsensusHandle;
 use self::scrub::ScrubHandle;
 use self::trace_export::Exporter;
-use crate::heal::monitor::MonitorHandle;
 use crate::peers::requests::PeerRequests;
 use crate::shared::spawn::join;
 use crate::storage::disk_guard::DiskGuard;
@@ -58,7 +58,7 @@ pub(crate) struct Threads {
     pub(crate) scrub: ScrubHandle,
     pub(crate) transport: Arc<Transport>,
     pub(crate) requests: Arc<PeerRequests>,
-    pub(crate) monitor: Option<MonitorHandle>,
+    pub(crate) audit: AuditHandle,
     pub(crate) reporters: Reporters,
     /// The data directory, for the index cache.
     pub(crate) files: DataDir<OsDisk>,
@@ -89,9 +89,7 @@ impl Threads {
         if let Some(check) = self.reporters.certificate_check {
             check.stop();
         }
-        if let Some(monitor) = self.monitor {
-            monitor.stop();
-        }
+        self.audit.stop();
         for inbox in self.inboxes.iter() {
             inbox.push(ReactorMessage::Shutdown);
         }

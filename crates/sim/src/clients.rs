@@ -412,6 +412,7 @@ impl World {
             Output::CommandResponse(token, _) => self.handle_flushed(node, token),
             Output::Send(_)
             | Output::SendSnapshot(..)
+            | Output::Audit(_)
             | Output::Probe(_)
             | Output::QueryMembers(_)
             | Output::Removed => {}

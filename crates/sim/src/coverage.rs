@@ -24,7 +24,7 @@ pub fn seeds_needed(options: &Options) -> Option<u64> {
 
 /// Events other than faults that are counted, and must happen.
 const NON_FAULT_EVENTS: [&str; 35] = [
-    crate::comparisons::COMPARED_EVENT,
+    crate::audits::COMPARED_EVENT,
     "starved process",
     "slow leader",
     "priority leadership transfer",

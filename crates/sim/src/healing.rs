@@ -3,7 +3,6 @@
 
 mod checks;
 mod faults;
-mod hash_checks;
 mod join;
 mod limits;
 mod peer_queries;
@@ -16,17 +15,14 @@ use std::time::Duration;
 
 use api::etcdserverpb::AlarmType;
 use api::etcdserverpb::alarm_request::AlarmAction;
+use audit::Audit;
 use bytes::Bytes;
 use cluster::Member;
 use datadir::DataDir;
 use datadir::boot::{ForceFlag, Start};
 use datadir::survey::Access;
-use heal::{
-    self, HealFiles, Loss, MemberState, Monitor, MonitorOptions, StartupConfig, StartupRecovery,
-    Step,
-};
+use heal::{self, HealFiles, Loss, MemberState, Monitor, StartupConfig, StartupRecovery, Step};
 use platform::MemDisk;
-use replica::comparison::Purpose;
 use replica::{ConfProposal, Event, Promoter};
 
 pub(crate) use self::faults::has_corrupt_record;
@@ -38,7 +34,6 @@ use crate::world::{Action, Node, World};
 
 /// The interval between two self-healing steps of a node.
 const POLL_INTERVAL: u64 = 50 * MS;
-const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a corrupted member waits for its replacement before it starts on its own data.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -76,7 +71,7 @@ pub struct HealingState {
     /// The peer queries that the task is waiting for.
     query_round: Option<QueryRound>,
     /// Whether the node has lost data and is not healed yet.
-    pub(crate) has_lost_data: bool,
+    pub has_lost_data: bool,
     /// Whether that loss may have touched its WAL. Otherwise it must keep its ID.
     has_lost_wal: bool,
     /// The segments of its present WAL in which a bit has flipped. A member starts without reading
@@ -103,7 +98,7 @@ pub struct HealingState {
 #[derive(Debug)]
 pub(crate) enum HealingTask {
     Recovery { recovery: Box<StartupRecovery<MemDisk>>, started_at: u64 },
-    Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter, started_at: u64 },
+    Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter },
 }
 
 pub(crate) fn url(node: usize) -> String {
@@ -235,23 +230,15 @@ impl World {
             host.identity.initial_members.clear();
         }
         let files = host.files();
-        let interval =
-            if self.has_operator_errors() { HASH_CHECK_INTERVAL / 2 } else { HASH_CHECK_INTERVAL };
-        let options = MonitorOptions {
-            interval: Some(interval),
-            checks_before_serving: false,
-            is_dry_run: false,
-        };
-        let monitor = Box::new(Monitor::new(files.clone(), options, start)?);
+        let monitor = Box::new(Monitor::new(files.clone(), false, start)?);
         let mut history = HealFiles(files).history()?;
         let is_corrupted = self.start_process(node, start);
         if let Some(process) = &mut self.nodes[node].process {
-            process.pending_snapshots = Some(Vec::new());
             history.start_at(process.applier.applied(), process.reader.current_revision());
             history.set_term_start(process.replica.term_start());
             process.history = Some(history);
             let promoter = Promoter::default();
-            self.start_task(node, HealingTask::Running { monitor, promoter, started_at: self.now });
+            self.start_task(node, HealingTask::Running { monitor, promoter });
         } else if is_corrupted && !matches!(start, Start::Forced) {
             self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
@@ -279,7 +266,7 @@ impl World {
                 let reports_replacement = |other: &Node| {
                     let remote = other.process.as_ref().map(|process| process.applier.cluster());
                     other.peer_report().is_some_and(|report| report.keeps_place_of(local))
-                        || remote.is_some_and(|remote| heal::is_replaced(local, remote))
+                        || remote.is_some_and(|remote| audit::successor::is_replaced(local, remote))
                 };
                 self.reachable(node)
                     .into_iter()
@@ -319,10 +306,8 @@ impl World {
         let healing = &mut self.nodes[node].healing;
         let finished_queries =
             healing.query_round.take_if(|query_round| query_round.is_complete(self.now));
-        if healing.query_round.is_some() {
-            return;
-        }
         let result = match (&healing.task, finished_queries) {
+            (Some(HealingTask::Recovery { .. }), _) if healing.query_round.is_some() => return,
             (Some(HealingTask::Recovery { .. }), Some(query_round)) => {
                 self.step_startup_recovery(node, &query_round)
             }
@@ -394,69 +379,43 @@ impl World {
         Ok(())
     }
 
-    /// Calls `call` with the monitor of a node that runs, and with its state.
-    fn with_monitor<T>(
+    /// Calls `call` with the monitor of a node that runs, and performs what it returns.
+    fn with_monitor(
         &mut self,
         node: usize,
-        call: impl FnOnce(&mut Monitor<MemDisk>, MemberState<'_>) -> T,
-    ) -> Option<T> {
-        let Node { process: Some(process), healing, .. } = &mut self.nodes[node] else {
-            return None;
-        };
-        let Some(HealingTask::Running { monitor, started_at, .. }) = &mut healing.task else {
-            return None;
-        };
-        let state = MemberState {
-            releases: &std::collections::BTreeMap::new(),
-            uptime: Duration::from_nanos(self.now - *started_at),
-            time: Duration::from_nanos(self.now),
-            history: process.history.as_ref().expect("a member that heals keeps its history"),
-            cluster: process.applier.cluster(),
-            alarms: &corrupt_alarms(process),
-            reader: &process.reader,
-        };
-        Some(call(monitor, state))
-    }
-
-    fn poll_monitor(&mut self, node: usize) -> io::Result<Option<heal::Action>> {
-        self.publish_standing(node);
-        let host = &mut self.nodes[node];
-        let has_rejected_message = std::mem::take(&mut host.healing.has_rejected_message);
-        let pending = host.process.as_mut().and_then(|process| process.pending_snapshots.as_mut());
-        let snapshots = pending.map(std::mem::take).unwrap_or_default();
-        let polled = self.with_monitor(node, |monitor, state| {
-            if has_rejected_message {
-                monitor.note_rejection(state.uptime);
+        call: impl FnOnce(&mut Monitor<MemDisk>, MemberState<'_>) -> io::Result<Vec<heal::Action>>,
+    ) -> io::Result<()> {
+        let time = Duration::from_nanos(self.now);
+        let history = self.nodes[node].process.as_ref().and_then(|process| process.history.clone());
+        let actions = self.with_view(node, |host, view| match (&mut host.healing.task, &history) {
+            (Some(HealingTask::Running { monitor, .. }), Some(history)) => {
+                call(monitor, MemberState { view, time, history })
             }
-            snapshots.into_iter().for_each(|message| monitor.hold_snapshot(message));
-            monitor.poll(state)
+            _ => Ok(Vec::new()),
         });
-        let action = polled.transpose()?.flatten();
-        if action.is_none() {
-            self.start_due_comparison(node);
-        }
-        Ok(action)
-    }
-
-    fn step_hash_check(&mut self, node: usize, round: QueryRound) -> io::Result<Vec<heal::Action>> {
-        let Some(mut check) = self.continue_comparison(node, round)? else { return Ok(Vec::new()) };
-        let actions =
-            self.with_monitor(node, |monitor, state| monitor.on_hash_check(state, &mut check));
         let actions = actions.transpose()?.unwrap_or_default();
-        let result = self.nodes[node].monitor().and_then(|(monitor, _)| monitor.last_result());
-        self.trace.log(self.now, || format!("m{node} has audited its data: {result:?}"));
-        self.update_demand(node);
-        self.finish_comparison(node, Purpose::Newest, check.comparison.as_ref());
-        Ok(actions)
+        actions.into_iter().try_for_each(|action| self.perform_healing(node, action))
     }
 
+    pub(crate) fn heal_after_audit(&mut self, node: usize, audit: &Audit) -> io::Result<()> {
+        self.trace.log(self.now, || format!("m{node} has audited its data: {:?}", audit.verdict));
+        self.with_monitor(node, |monitor, state| monitor.on_audit(state, audit))
+    }
+
+    /// `query_round` is set if the reads of an audit have ended.
     fn step_monitor(&mut self, node: usize, query_round: Option<QueryRound>) -> io::Result<()> {
         let operations = self.nodes[node].disk.operations();
-        let actions = match query_round {
-            Some(query_round) => self.step_hash_check(node, query_round)?,
-            None => Vec::from_iter(self.poll_monitor(node)?),
-        };
-        actions.into_iter().try_for_each(|action| self.perform_healing(node, action))?;
+        let has_rejected = std::mem::take(&mut self.nodes[node].healing.has_rejected_message);
+        let mut is_first_rejection = false;
+        self.with_monitor(node, |monitor, state| {
+            is_first_rejection = has_rejected && monitor.note_rejection(state.view.uptime);
+            monitor.poll(state).map(Vec::from_iter)
+        })?;
+        if is_first_rejection {
+            self.audit(node, audit::Event::HistoryRejected)?;
+        }
+        let current = query_round.as_ref().map(|round| self.live_responders(round));
+        self.step_audits(node, current.as_deref().unwrap_or_default(), current.is_some())?;
         self.check_healer(node);
         if self.nodes[node].disk.operations() != operations {
             self.check_quarantine(node, &[]);
@@ -475,13 +434,9 @@ impl World {
                     .flat_map(|process| &mut process.history)
                     .for_each(|history| history.adopt(&other));
             }
-            heal::Action::Consensus(event) => {
-                if matches!(event, Event::SnapshotSent { .. }) {
-                    self.count_event("snapshot withheld");
-                }
-                self.send_event(node, event);
+            heal::Action::Promote(change) => {
+                self.send_event(node, Event::ProposeConfChange(change))
             }
-            heal::Action::SendSnapshot(message) => self.release_snapshot(node, message),
             heal::Action::ClearAlarm(id) => {
                 self.count_event("CORRUPT alarm cleared");
                 self.propose_corrupt_alarm(node, AlarmAction::Deactivate, id);
@@ -522,7 +477,7 @@ impl World {
     }
 }
 
-fn corrupt_alarms(process: &Process) -> Vec<u64> {
+pub(crate) fn corrupt_alarms(process: &Process) -> Vec<u64> {
     let alarms = process.applier.alarms().get(AlarmType::Corrupt.into());
     alarms.into_iter().map(|(id, _)| id).collect()
 }

@@ -213,7 +213,7 @@ impl Scenario {
         }
         if let Some((monitor, _)) = world.nodes[node].monitor() {
             let checked_at =
-                monitor.status().last_hash_check.map_or(0, |check| check.time.as_nanos() as u64);
+                monitor.status().last_audit.map_or(0, |check| check.time.as_nanos() as u64);
             check_deadline("audit", checked_at + TIMER_INTERVAL + PROCESSING_ALLOWANCE, world.now)?;
         }
         Ok(())

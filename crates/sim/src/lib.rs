@@ -18,12 +18,12 @@
 //! A run starts with fault injection, during which only safety is checked. Then the faults stop and
 //! liveness is checked: the members must serve requests and converge before a deadline.
 
+mod audits;
 pub mod backups;
 pub mod bottlenecks;
 pub mod catch_up;
 pub mod check;
 pub mod clients;
-mod comparisons;
 pub mod corruption;
 pub mod coverage;
 pub mod crash;

@@ -366,8 +366,8 @@ impl Plan {
         }
     }
 
-    /// Adds the settings that derive from the seed without using the generator, so that the runs of
-    /// the seeds in `known-bugs.txt` do not change.
+    /// Adds the settings that derive from the seed without using the generator, so that a new
+    /// one does not change the rest of the plan.
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         if seed > 100 && seed % 10 == 7 {

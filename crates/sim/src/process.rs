@@ -61,6 +61,8 @@ pub enum Output {
     Send(Message),
     /// A message with the database of a snapshot.
     SendSnapshot(Message, Bytes),
+    /// An event for its auditor.
+    Audit(audit::Event),
     /// An MTU probe of the link to the member with this ID.
     Probe(u64),
     /// A request for the member list of the member with this ID.
@@ -170,12 +172,8 @@ pub struct Process {
     pub applier: Applier,
     /// Whether the consensus stage is going to be woken for a check of its pace.
     pub is_slow_leader_check_scheduled: bool,
-    /// With self-healing: snapshots for other members, which the monitor has not taken yet.
-    pub pending_snapshots: Option<Vec<Message>>,
-    /// Whether it has installed a snapshot that its comparisons do not know of yet.
-    pub(crate) has_new_data: bool,
     /// With self-healing: the terms that it has applied.
-    pub history: Option<heal::History>,
+    pub history: Option<audit::History>,
     /// The data with which its log begins.
     pub origin: Option<datadir::origin::Origin>,
     log: DiskWriter<GuardedDisk, MemDisk>,

@@ -84,8 +84,8 @@ pub enum Action {
     Backup,
     /// A member is cut off.
     Isolate(usize),
-    /// A member without self-healing takes a step in comparing its data.
-    Compare { node: usize, incarnation: u64 },
+    /// A member without self-healing takes a step of its audits.
+    Audit { node: usize, incarnation: u64 },
     /// The self-healing of a member takes a step.
     Heal { node: usize, incarnation: u64 },
     /// A scheduled action is due.
@@ -325,7 +325,7 @@ impl World {
         | Action::AdmissionTick { node, .. }
         | Action::Relay { node, .. }
         | Action::Boot(node)
-        | Action::Compare { node, .. }
+        | Action::Audit { node, .. }
         | Action::Heal { node, .. }
         | Action::MembersQueried { node, .. }
         | Action::Standby { node, .. }
@@ -349,7 +349,7 @@ impl World {
             Action::PromoteLearner { learner_id, tries_left } => {
                 self.promote_learner(learner_id, tries_left)
             }
-            Action::Compare { node, incarnation } => self.poll_comparisons(node, incarnation),
+            Action::Audit { node, incarnation } => self.poll_audits(node, incarnation),
             Action::Heal { node, incarnation } => self.poll_healer(node, incarnation),
             Action::Scheduled { number, attempts_left } => {
                 self.run_scheduled(number, attempts_left)

@@ -160,7 +160,7 @@ mod tests {
         );
         assert_eq!(
             findings("bolt", "[target.'cfg(unix)'.dependencies.rpc]\npath = \"x\"\n"),
-            "Cargo.toml:6: bolt (rank 3) must not depend on rpc (rank 11)\n"
+            "Cargo.toml:6: bolt (rank 3) must not depend on rpc (rank 13)\n"
         );
         assert_eq!(findings("mvcc", "[dev-dependencies]\nrpc.workspace = true\n"), "");
     }
@@ -169,8 +169,8 @@ mod tests {
     fn the_proxy_uses_no_part_of_a_member() {
         assert_eq!(
             findings("proxy", "rpc.workspace = true\nserver.workspace = true\n"),
-            "Cargo.toml:6: proxy (rank 11) must not depend on rpc (rank 11)\n\
-             Cargo.toml:7: proxy (rank 11) must not depend on server (rank 12)\n"
+            "Cargo.toml:6: proxy (rank 13) must not depend on rpc (rank 13)\n\
+             Cargo.toml:7: proxy (rank 13) must not depend on server (rank 14)\n"
         );
     }
 

@@ -13,9 +13,10 @@ use super::replay::replay;
 use super::start::Options;
 use super::state::State;
 use super::storage::{Log, Storage};
-use crate::DataDir;
+use crate::findings::Findings;
 use crate::origin::Beginning;
 use crate::survey::{Accepted, CatchUp, Continuation, Locked, Refusal, WalContents};
+use crate::{DataDir, StateFile};
 
 /// A data directory whose database is open, and has reached the newest snapshot.
 #[derive(Debug)]
@@ -79,7 +80,10 @@ impl<D: Disk> Prepared<D> {
         let Opened { backend, storage: Storage { dir, committer, .. }, .. } = &mut opened;
         let newer = match catch_up {
             CatchUp::NotNeeded => None,
-            CatchUp::Install(path) => Some(path),
+            CatchUp::Install(path) => {
+                record_copy(dir, contents.metadata.node_id)?;
+                Some(path)
+            }
             CatchUp::Replay(entries) => {
                 Some(replay(dir, &committer.view(), &entries, &snapshot, options)?)
             }
@@ -94,6 +98,16 @@ impl<D: Disk> Prepared<D> {
         let state = State::restore(&mut opened.backend, &opened.storage.dir, &snapshot, contents)?;
         Ok((opened, state))
     }
+}
+
+/// Records that the data is a copy, since etcd may have received the snapshot. Findings that cannot
+/// be read keep the member stopped anyway.
+fn record_copy<D: Disk>(dir: &DataDir<D>, member_id: u64) -> Result<(), Error> {
+    let Ok(findings) = Findings::load(dir, member_id) else { return Ok(()) };
+    let copied = findings.clone().after_snapshot();
+    let stored = if copied == findings { Ok(()) } else { copied.store(dir, member_id) };
+    let path = dir.state_path(StateFile::Comparison);
+    stored.map_err(|source| Error::Folder { operation: "write", path, source })
 }
 
 /// Opens the database in the `file` that was judged, or else creates one.

@@ -15,7 +15,7 @@ use raft::EntryType;
 
 use super::force::members_after;
 use super::{ForceFlag, Start, State, judge};
-use crate::findings::Marker;
+use crate::findings::Findings;
 use crate::pairing::is_written_by_etcd;
 use crate::survey::{CatchUp, Continuation, Locked};
 use crate::{DataDir, StateFile};
@@ -62,7 +62,7 @@ impl Repetition {
         let dir = &locked.dir;
         let Continuation { wal, database, catch_up, .. } =
             judge(locked, &Start::Forced).ok()?.continuation?;
-        let standing = Marker::load(dir.clone(), wal.replay().metadata.node_id).memory().standing;
+        let standing = Findings::load(dir, wal.replay().metadata.node_id).ok()?.standing;
         if matches!(catch_up, CatchUp::Replay(_))
             || standing.is_contradicted()
             || dir.has(StateFile::Successor)

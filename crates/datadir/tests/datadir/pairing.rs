@@ -8,7 +8,7 @@ use backend::Bucket;
 use datadir::StateFile;
 use datadir::boot::{Error, Start};
 use datadir::findings::Confirmation;
-use datadir::flaw::{Flaw, Witness};
+use datadir::flaw::{Flaw, FlawSearch};
 use datadir::invariants::Finding;
 use datadir::origin::{Origin, restored_cluster_id};
 use datadir::survey::{Mismatch, Refusal};
@@ -35,8 +35,8 @@ fn only_a_wal_with_the_whole_history_shows_a_put_that_nobody_made() {
     ] {
         let disk = history.beside_with(stored.database(7), before, snapshot);
         let reader = mvcc::Store::read_only(database(&disk).0.reader()).expect("a store");
-        let witness = Witness { confirmation: None, revision: 5, reads_wal: true };
-        let found = witness.examine(&files(&disk), &reader, committed);
+        let search = FlawSearch { confirmation: None, revision: 5, reads_wal: true };
+        let found = search.run(&files(&disk), &reader, committed);
         assert_eq!(
             found,
             expected.map(Flaw::UnloggedPut),
@@ -54,8 +54,8 @@ fn the_bump_of_a_forced_start_is_no_put_that_nobody_made() {
     let reader = mvcc::Store::read_only(database(&disk).0.reader()).expect("a store");
     let revision = 3 + mvcc::DEFAULT_BUMP;
     assert_eq!(reader.current_revision(), revision);
-    let witness = Witness { confirmation: None, revision, reads_wal: true };
-    assert_eq!(witness.examine(&files(&disk), &reader, committed), None);
+    let search = FlawSearch { confirmation: None, revision, reads_wal: true };
+    assert_eq!(search.run(&files(&disk), &reader, committed), None);
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn a_confirmation_and_the_wal_since_then_show_any_changed_value() {
     ] {
         let disk = logged.beside_with(stored.database(7), &[], snapshot);
         let confirmation = Some(Confirmation { hash, index: 5 });
-        let witness = Witness { confirmation, revision: 5, reads_wal: true };
-        let found = witness.examine(&files(&disk), &reader_of(&disk).expect("a store"), 7);
+        let search = FlawSearch { confirmation, revision: 5, reads_wal: true };
+        let found = search.run(&files(&disk), &reader_of(&disk).expect("a store"), 7);
         assert_eq!(found, expected, "{snapshot}");
     }
 }

@@ -5,7 +5,7 @@ use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use cluster::lineage::successor_id;
 use datadir::boot::ForceFlag;
 use datadir::boot::repetition::{Answer, Reason, Repetition};
-use datadir::findings::{Marker, Memory};
+use datadir::findings::Findings;
 use datadir::survey::Access;
 use datadir::{Standing, StateFile};
 use platform::MemDisk;
@@ -143,8 +143,8 @@ fn a_pending_change_keeps_the_flag_spent() {
 #[test]
 fn a_member_whose_data_is_in_doubt_is_never_forced_again() {
     let contradicted = stopped(&served(&[1, 2]));
-    let memory = Memory { standing: Standing::Disputed, ..Memory::default() };
-    Marker::load(files(&contradicted), 1).update(memory).expect("stored");
+    let findings = Findings { standing: Standing::Disputed, ..Findings::default() };
+    findings.store(&files(&contradicted), 1).expect("stored");
     let fenced = stopped(&served(&[1, 2]));
     files(&fenced).replace(StateFile::Successor, b"").expect("stored");
     let emptied = stopped(&History::bootstrapped(&[1, 2]));

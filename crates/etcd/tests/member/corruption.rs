@@ -44,7 +44,7 @@ pub(crate) fn await_confirmation(data: &Path, revision: usize) {
 
 /// Removes the confirmed hash of a stopped member, if it has one, so that it cannot decide a tie.
 pub(crate) fn forget_confirmation(data: &Path) {
-    std::fs::write(data.join("member/comparison"), "").expect("a file");
+    let _ = std::fs::remove_file(data.join("member/comparison"));
 }
 
 /// Changes the value of each key in a database that is not in use.

@@ -12,11 +12,12 @@
 use std::io;
 use std::time::Duration;
 
+use audit::History;
 use cluster::{Cluster, Member};
 use platform::Disk;
 
+use crate::HealFiles;
 use crate::journal::{Journal, Stage};
-use crate::{HealFiles, History};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// After running for this long, a member forgets its earlier replacements.
@@ -130,6 +131,6 @@ impl<D: Disk> JournalKeeper<D> {
 
 /// Whether the member has applied its own name and URLs. Until then, a new member still replays old
 /// entries.
-pub(super) fn is_local_published(cluster: &Cluster) -> bool {
+fn is_local_published(cluster: &Cluster) -> bool {
     cluster.member(cluster.local_id()).is_some_and(Member::is_published)
 }

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use audit::successor;
 use cluster::{Cluster, Member, cluster_id, member_id};
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType};
@@ -10,7 +11,7 @@ use replica::MemberType;
 
 use super::{CurrentPeer, Round, StartupRecovery, Step};
 use crate::journal::Stage;
-use crate::{Blocker, HealRejection, successor};
+use crate::{Blocker, HealRejection};
 
 /// The old ID in [`Stage::Replacing`] for a member that joins. No member has it.
 const NO_PREDECESSOR: u64 = 0;

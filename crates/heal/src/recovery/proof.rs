@@ -3,13 +3,13 @@
 
 use std::io;
 
+use audit::{LocalState, PeerHash, Relation, Response};
 use cluster::{Cluster, Member};
 use platform::Disk;
 
 use super::{CurrentPeer, Round, Start, StartupRecovery, Step};
+use crate::Blocker;
 use crate::journal::Stage;
-use crate::peer_report::{LocalState, Relation};
-use crate::{Blocker, PeerHash, PeerResponses};
 
 impl<D: Disk> StartupRecovery<D> {
     /// Replaces the compaction hash of this member's data by its ordinary hash in all responses.
@@ -85,7 +85,7 @@ impl<D: Disk> StartupRecovery<D> {
 
     fn shares_a_term_with_quorum(&self, cluster: &Cluster, round: &Round) -> bool {
         self.has_quorum(cluster, round, |_, url| {
-            let remote = round.peer_responses.get(url).and_then(|peer| peer.peer_report.as_ref());
+            let remote = round.peer_responses.get(url).and_then(|peer| peer.report.as_ref());
             let (Some(remote), Some(local)) = (remote, &self.local_data) else { return false };
             remote.history.shares_a_term_with(&local.history)
         })
@@ -121,7 +121,7 @@ impl<D: Disk> StartupRecovery<D> {
             .is_some_and(|peer| self.has_quorum(peer.cluster, round, lacks_local_changes))
     }
 
-    fn relation(&self, peer: &PeerResponses) -> Option<Relation> {
+    fn relation(&self, peer: &Response) -> Option<Relation> {
         let local_data = self.local_data.as_ref().or(self.unverified_copy.as_ref())?;
         // A restored backup stays, because the operator may be about to restore the others.
         let has_same_data = peer.has_hash(local_data.hash) && !local_data.has_unapplied;

@@ -3,16 +3,17 @@
 use std::io;
 use std::time::Duration;
 
+use audit::{Response, Verdict, tally};
 use backend::{CorruptedPage, PageRepairer};
 use bytes::Bytes;
 use cluster::Member;
 use platform::Disk;
 
 use super::{CurrentPeer, Round, Start, StartupRecovery, Step};
+use crate::Blocker;
 use crate::copy::DatabaseCopy;
 use crate::journal::Stage;
 use crate::local_data::IntactWal;
-use crate::{Blocker, PeerResponses};
 
 /// After this many copies that have not helped, the cause is not in the database, and the member is
 /// replaced.
@@ -118,7 +119,7 @@ impl<D: Disk> StartupRecovery<D> {
             && wal_state.ids.node_id == listed_member.id
             && wal_state.ids.cluster_id == current_peer.cluster.id();
         let urls = current_peer.cluster.voters().flat_map(|voter| &voter.peer_urls);
-        let mut sources: Vec<(&String, &PeerResponses)> = urls
+        let mut sources: Vec<(&String, &Response)> = urls
             .filter_map(|url| round.peer_responses.get_key_value(url))
             .filter(|(_, peer)| peer.repairs() && !peer.conflicts_with(&local_data.history))
             .collect();
@@ -162,7 +163,7 @@ impl<D: Disk> StartupRecovery<D> {
         meta.history.replace_by(copy.applied);
         let peers_with_same_hash =
             round.peer_responses.values().filter(|peer| peer.has_hash(Some(copy.hash)));
-        for report in peers_with_same_hash.filter_map(|peer| peer.peer_report.as_ref()) {
+        for report in peers_with_same_hash.filter_map(|peer| peer.report.as_ref()) {
             meta.history.adopt(&report.history);
         }
         meta.copies += 1;
@@ -170,23 +171,23 @@ impl<D: Disk> StartupRecovery<D> {
         self.start_repaired()
     }
 
-    /// Whether a majority has the copy's hash. An unverified copy could give the source's
-    /// corruption a majority. In a tie, it is enough that the others have found themselves
-    /// corrupted, since they wait for this member's vote.
+    /// Whether the other voters confirm the copy, which could otherwise give the source's corruption
+    /// a majority.
     fn is_confirmed(&self, copy: &DatabaseCopy, round: &Round) -> bool {
         let Some(CurrentPeer { cluster, .. }) = self.current_peer(round) else { return false };
-        let peer = |url: &str| round.peer_responses.get(url);
-        let agrees = |peer: &PeerResponses| peer.has_hash(Some(copy.hash));
-        let is_corrupted = |peer: &PeerResponses| !peer.is_healthy() && peer.has_any_hash();
-        let agrees_or_is_corrupted = |voter: &Member| {
-            let mut responses = voter.peer_urls.iter().filter_map(|url| peer(url));
-            responses.any(|peer| agrees(peer) || is_corrupted(peer))
+        let Some(local) = cluster.members().find(|member| self.is_local(member)) else {
+            return false;
         };
-        let has_healthy_match =
-            round.peer_responses.values().any(|peer| agrees(peer) && peer.is_healthy());
-        let mut others = cluster.voters().filter(|voter| !self.is_local(voter));
-        let is_tie_decided = has_healthy_match && others.all(agrees_or_is_corrupted);
-        is_tie_decided || self.has_quorum(cluster, round, |_, url| peer(url).is_some_and(agrees))
+        let vote = |member: &Member| {
+            let url = member.peer_urls.iter().find(|url| round.is_current(url, cluster))?;
+            let peer = round.peer_responses.get(url)?;
+            Some((member.id, peer.vote(peer.known_hash())))
+        };
+        let votes =
+            cluster.voters().filter(|voter| voter.id != local.id).filter_map(vote).collect();
+        let mut cluster = cluster.clone();
+        cluster.set_ids(local.id, cluster.id());
+        tally(&copy.hash, &votes, &cluster) == Verdict::Confirmed
     }
 
     pub(super) fn start_repaired(&mut self) -> io::Result<Step> {

@@ -2,10 +2,8 @@
 //! lacks.
 
 use std::io::ErrorKind;
-use std::time::Duration;
 
 use datadir::{DataDir, StateFile};
-use heal::{History, MemberState};
 use platform::{Disk, File, MemDisk, Open, Operation};
 
 use crate::{RunningMember, cluster, stopped_files};
@@ -15,13 +13,6 @@ const DIFFERING: [(bool, u32); 2] = [(true, 6); 2];
 
 fn fill(files: &DataDir<MemDisk>) {
     files.disk.set_capacity(Some(files.disk.used()));
-}
-
-fn poll_later(running: &mut RunningMember) {
-    let uptime = Duration::from_secs(10);
-    running
-        .with_facts(|monitor, facts| monitor.poll(MemberState { uptime, ..facts }))
-        .expect("a poll");
 }
 
 /// Whether a new process takes the origin of the data as known.
@@ -39,12 +30,12 @@ fn a_failed_write_of_the_journal_is_retried() {
             let mut running = RunningMember::new(files.clone());
             files.disk.set_failing(Some((operation, kind)));
             running.poll();
-            running.hash_check(2, AGREEING);
+            running.audit(2, AGREEING);
             assert!(running.monitor.journal_error().is_some());
             assert!(running.monitor.may_serve(&cluster()));
 
             files.disk.set_failing(None);
-            poll_later(&mut running);
+            running.poll_after(10).expect("a poll");
             assert!(running.monitor.journal_error().is_none());
             assert!(has_known_origin(&files));
         }
@@ -61,10 +52,10 @@ fn a_successor_serves_only_when_its_verification_is_stored() {
     journal.write_all_at(b"verifying 1\ncluster 7 attempts 1\n[]\n", 0).expect("a journal");
     let mut running = RunningMember::new(files.clone());
     fill(&files);
-    running.hash_check(2, AGREEING);
+    running.audit(2, AGREEING);
     assert!(!running.monitor.may_serve(&cluster()));
     files.disk.set_capacity(None);
-    poll_later(&mut running);
+    running.poll_after(10).expect("a poll");
     assert!(running.monitor.may_serve(&cluster()));
 }
 
@@ -72,32 +63,27 @@ fn a_successor_serves_only_when_its_verification_is_stored() {
 fn a_corrupted_member_stops_only_when_it_can_record_why() {
     let files = stopped_files(None);
     let mut running = RunningMember::new(files.clone());
-    running.hash_check(2, AGREEING);
+    running.audit(2, AGREEING);
     fill(&files);
-    assert!((0..3).all(|_| !running.hash_check(2, DIFFERING)));
+    assert!((0..3).all(|_| !running.audit(2, DIFFERING)));
     assert!(running.monitor.status().alarm.expect("an alarm").contains("cannot write its journal"));
     files.disk.set_capacity(None);
-    assert!(running.hash_check(2, DIFFERING));
+    assert!(running.audit(2, DIFFERING));
 }
 
 #[test]
 fn a_known_origin_is_revoked_on_a_full_disk_or_the_member_stops() {
     let files = stopped_files(None);
     let mut running = RunningMember::new(files.clone());
-    running.hash_check(2, AGREEING);
-    let mut rewritten = History::default();
-    rewritten.start_at(raft::EntryId { term: 2, index: 20 }, 9);
-    rewritten.start_at(raft::EntryId { term: 3, index: 10 }, 9);
-    let mut poll = || {
-        running
-            .with_facts(|monitor, facts| monitor.poll(MemberState { history: &rewritten, ..facts }))
-    };
+    running.audit(2, AGREEING);
+    running.history.start_at(raft::EntryId { term: 2, index: 20 }, 9);
+    running.history.start_at(raft::EntryId { term: 3, index: 10 }, 9);
 
     fill(&files);
     files.disk.set_failing(Some((Operation::Write, ErrorKind::StorageFull)));
-    assert!(poll().is_err());
+    assert!(running.poll_after(0).is_err());
     assert!(has_known_origin(&files));
     files.disk.set_failing(None);
-    poll().expect("a poll");
+    running.poll();
     assert!(!has_known_origin(&files));
 }

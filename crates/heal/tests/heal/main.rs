@@ -1,26 +1,30 @@
 //! Decisions of self-healing, given the responses of other members. Member 1 is the local one, and
 //! the others run etcd, so they give no status report.
 
+#[path = "../../../audit/tests/audit/driver.rs"]
+mod driver;
 mod full_disk;
 mod sites;
-mod verdicts;
 mod without_keys;
 
 use std::time::Duration;
 
+use audit::{
+    Effect, History, Options, PeerHash, PeerReport, Response, SelfHeal, Standing, Verdict,
+};
 use cluster::{Cluster, Member};
 use datadir::boot::Start;
 use datadir::survey::{Access, Locked};
 use datadir::{DataDir, StateFile};
 use heal::{
-    Action, Answer, Blocker, HashCheck, HashCheckResult, HealFiles, HealRejection, History, Join,
-    LearnerLimit, Loss, MemberState, Monitor, MonitorOptions, PeerHash, PeerReport, PeerResponses,
-    Precheck, Round, StartupConfig, StartupRecovery, Step,
+    Action, Answer, Blocker, HealFiles, HealRejection, Join, LearnerLimit, Loss, MemberState,
+    Monitor, Precheck, Round, StartupConfig, StartupRecovery, Step,
 };
 use mvcc::KvHash;
-use platform::{Disk, MemDisk};
+use platform::{Disk, File, MemDisk, Open};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
-use replica::comparison::{Comparison, Flaw, Response, Standing, Verdict};
+
+use crate::driver::Driver;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -121,29 +125,18 @@ fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
     assert_eq!(start_time(recovery(empty_files(), 1), Some(cluster())), None);
 }
 
-fn peer_report(is_current: bool, hash: PeerHash) -> PeerResponses {
-    PeerResponses { is_current, peer_report: None, hash: Some(hash) }
+fn peer_report(is_current: bool, hash: PeerHash) -> Response {
+    Response::new(Some(hash), is_current)
 }
 
 /// A round in which the members 2 and 3 list [`cluster`], and give this response.
-fn round_with(response: &PeerResponses) -> Round {
+fn round_with(response: &Response) -> Round {
     let answer = if response.is_current { Answer::Current } else { Answer::Stale };
     Round {
         answers: [2, 3].map(|id| (url(id), answer(cluster()))).into(),
         peer_responses: [2, 3].map(|id| (url(id), response.clone())).into(),
         ..Round::default()
     }
-}
-
-/// A hash check of a current member that has one hash.
-fn check_of(hash: KvHash, peers: impl IntoIterator<Item = (u64, PeerResponses)>) -> HashCheck {
-    let mut comparison = Comparison::of(hash);
-    comparison.record_read(&empty_store());
-    let peer_responses = std::collections::BTreeMap::from_iter(peers);
-    let response = |peer: &PeerResponses| Response::new(peer.hash, peer.is_current);
-    comparison.responses.extend(peer_responses.iter().map(|(id, peer)| (*id, response(peer))));
-    let comparison = Some(comparison);
-    HashCheck { is_current: true, comparison, peer_responses, ..HashCheck::default() }
 }
 
 fn empty_store() -> mvcc::Reader {
@@ -156,7 +149,7 @@ fn empty_store() -> mvcc::Reader {
 fn a_healthy_member_waits_for_unresponsive_voters_only_if_they_could_keep_it_out() {
     let files = stopped_files(None);
     let mut running = RunningMember::new(files.clone());
-    running.hash_check(1, [(true, 5), (true, 5)]);
+    running.audit(1, [(true, 5), (true, 5)]);
     running.poll();
     let check = Precheck::new(&files).expect("a journal");
     let is_in_doubt = |unresponsive: &[u64]| {
@@ -170,7 +163,7 @@ fn a_healthy_member_waits_for_unresponsive_voters_only_if_they_could_keep_it_out
 fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
     let files = stopped_files(None);
     let mut running = RunningMember::new(files.clone());
-    running.hash_check(1, [(true, 5), (true, 5)]);
+    running.audit(1, [(true, 5), (true, 5)]);
     running.poll();
     running.monitor.record_loss(Loss::Membership, "a test").expect("a journal");
     let mut recovery = recovery(files, 1);
@@ -217,7 +210,7 @@ fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader(
     let files = stopped_files(None);
     put_a_key(&files, EntryId { term: 2, index: 20 });
     let mut running = RunningMember::new(files.clone());
-    running.hash_check(2, [(true, 5), (true, 5)]);
+    running.audit(2, [(true, 5), (true, 5)]);
     running.poll();
     running.monitor.record_loss(Loss::Entries, "a test").expect("a journal");
     let mut recovery = recovery(files, 1);
@@ -248,10 +241,8 @@ fn a_restored_backup_is_of_another_origin_although_its_log_starts_like_an_initia
 
     let mut initial_member = PeerReport { index: 20, is_sound: true, ..PeerReport::default() };
     initial_member.history.start_at(EntryId { term: 1, index: 1 }, 1);
-    let initial_member = PeerResponses {
-        peer_report: Some(initial_member),
-        ..peer_report(true, PeerHash::Compacted)
-    };
+    let initial_member =
+        Response { report: Some(initial_member), ..peer_report(true, PeerHash::Compacted) };
     let step = recovery(files, 1).step(&round_with(&initial_member));
     assert!(matches!(step, Ok(Step::Wait(Blocker::Restored))), "{step:?}");
 }
@@ -321,7 +312,7 @@ fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
         let mut report = PeerReport::default();
         report.history.follow(&apply::Input::Entries(entries));
         let peer_response =
-            PeerResponses { peer_report: Some(report), ..peer_report(true, PeerHash::Compacted) };
+            Response { report: Some(report), ..peer_report(true, PeerHash::Compacted) };
         let rest = Cluster::from_members(7, [2, 3].map(member));
         let responses = [2, 3].map(|id| (url(id), Answer::Current(rest.clone()))).into();
         let mut round = Round { answers: responses, ..Round::default() };
@@ -336,104 +327,63 @@ fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
     }
 }
 
-/// The monitor of a member whose hash is 5.
+/// The auditor and the monitor of a member whose hash is 5.
 struct RunningMember {
+    driver: Driver,
     monitor: Monitor<MemDisk>,
-    reader: mvcc::Reader,
+    history: History,
 }
 
 impl RunningMember {
     fn new(files: DataDir<MemDisk>) -> Self {
-        let options =
-            MonitorOptions { interval: None, checks_before_serving: false, is_dry_run: false };
-        let monitor = Monitor::new(files, options, &Start::Ordinary).expect("a monitor");
-        Self { monitor, reader: empty_store() }
+        let options = Options { self_heal: Some(SelfHeal::default()), ..Options::default() };
+        let hash = KvHash { hash: 5, compact_revision: 0, revision: 8 };
+        Self {
+            driver: Driver::new(files.clone(), empty_store(), cluster(), hash, options),
+            monitor: Monitor::new(files, false, &Start::Ordinary).expect("a monitor"),
+            history: History::default(),
+        }
     }
 
-    fn with_facts<T>(
-        &mut self,
-        call: impl FnOnce(&mut Monitor<MemDisk>, MemberState<'_>) -> T,
-    ) -> T {
-        let cluster = &cluster();
-        let history = &History::default();
-        let reader = &self.reader;
-        let uptime = Duration::ZERO;
-        let time = Duration::ZERO;
-        call(
-            &mut self.monitor,
-            MemberState {
-                uptime,
-                time,
-                cluster,
-                releases: &std::collections::BTreeMap::new(),
-                alarms: &[],
-                reader,
-                history,
-            },
-        )
+    /// Lets some seconds pass, and polls the monitor.
+    fn poll_after(&mut self, seconds: u64) -> std::io::Result<Option<Action>> {
+        self.driver.member.uptime += Duration::from_secs(seconds);
+        let view = self.driver.member.view();
+        self.monitor.poll(MemberState { view, time: Duration::ZERO, history: &self.history })
     }
 
     fn poll(&mut self) {
-        self.with_facts(Monitor::poll).expect("a poll");
+        self.poll_after(0).expect("a poll");
     }
 
-    fn on_hash_check(&mut self, mut hash_check: HashCheck) -> Vec<Action> {
-        self.with_facts(|monitor, facts| monitor.on_hash_check(facts, &mut hash_check))
-            .expect("a journal")
+    /// Runs the next audit. Returns whether the member stops.
+    fn next_audit(&mut self) -> bool {
+        self.driver.member.healing = self.monitor.healing(&self.driver.member.cluster);
+        let audit = self.driver.next_audit().into_iter().find_map(|effect| match effect {
+            Effect::Audited(audit) => Some(audit),
+            _ => None,
+        });
+        let view = self.driver.member.view();
+        let state = MemberState { view, time: Duration::ZERO, history: &self.history };
+        let actions = self.monitor.on_audit(state, &audit.expect("an audit")).expect("a journal");
+        actions.iter().any(|action| matches!(action, Action::Stop(..)))
     }
 
-    /// Runs a hash check in a term. Each peer is current or not, and has a hash. Returns whether
-    /// the member stops.
-    fn hash_check(&mut self, term: u64, peers: [(bool, u32); 2]) -> bool {
-        let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-        let mut local = PeerReport { index: 20, ..PeerReport::default() };
-        local.history.start_at(EntryId { term, index: 20 }, 9);
-        let peers = peers.map(|(is_current, remote)| {
+    /// Runs an audit of a new revision in a term. Each peer is current or not, and has a hash.
+    /// Returns whether the member stops.
+    fn audit(&mut self, term: u64, peers: [(bool, u32); 2]) -> bool {
+        self.driver.local.hash.revision += 1;
+        let local = self.driver.local.hash;
+        self.driver.report = PeerReport { index: 20, ..PeerReport::default() };
+        self.driver.report.history.start_at(EntryId { term, index: 20 }, 9);
+        let peers = peers.map(|(is_current, hash)| {
             // Only a status report can show that a member lags although it has the revision.
             let report = (!is_current).then(|| PeerReport { index: 19, ..PeerReport::default() });
-            PeerResponses {
-                peer_report: report,
-                ..peer_report(is_current, PeerHash::Known(hash(remote)))
-            }
+            let hash = PeerHash::Known(KvHash { hash, ..local });
+            Response { report, ..peer_report(is_current, hash) }
         });
-        let hash_check = HashCheck { own: local, ..check_of(hash(5), (2..).zip(peers)) };
-        self.on_hash_check(hash_check).iter().any(|action| matches!(action, Action::Stop(..)))
-    }
-}
-
-#[test]
-fn a_tie_is_decided_against_the_member_that_has_found_a_flaw() {
-    let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-    for (flaw, other_standing, expected_result) in [
-        (Some(Flaw::ChangedHash(9)), Standing::Sound, HashCheckResult::Corrupted),
-        (None, Standing::Outvoted, HashCheckResult::Unknown),
-        (None, Standing::Sound, HashCheckResult::Disputed),
-    ] {
-        let mut running = RunningMember::new(stopped_files(None));
-        let mut check = check_of(hash(5), [(2, peer_report(true, PeerHash::Known(hash(7))))]);
-        let comparison = check.comparison.as_mut().expect("a comparison");
-        comparison.flaw = flaw;
-        comparison.responses.values_mut().for_each(|peer| peer.standing = other_standing);
-        running.on_hash_check(check);
-        assert_eq!(running.monitor.last_result(), Some(expected_result));
-    }
-}
-
-#[test]
-fn a_member_keeps_serving_against_a_majority_whose_confirmed_hash_has_changed() {
-    let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-    for (confirmed, verdict) in [(5, Verdict::Confirmed), (6, Verdict::Outvoted)] {
-        let mut running = RunningMember::new(stopped_files(None));
-        running
-            .on_hash_check(check_of(hash(5), [(2, peer_report(true, PeerHash::Known(hash(5))))]));
-        let peers = [2, 3].map(|id| (id, peer_report(true, PeerHash::Known(hash(6)))));
-        let mut check =
-            HashCheck { confirmed_hash: Some(hash(confirmed)), ..check_of(hash(5), peers) };
-        running.on_hash_check(check.clone());
-        running
-            .with_facts(|monitor, facts| monitor.on_hash_check(facts, &mut check))
-            .expect("a disk");
-        assert_eq!(check.comparison.map(|it| it.verdict(&cluster())), Some(verdict));
+        self.driver.responses = (2..).zip(peers).collect();
+        self.next_audit()
     }
 }
 
@@ -441,7 +391,7 @@ fn a_member_keeps_serving_against_a_majority_whose_confirmed_hash_has_changed() 
 fn a_result_is_on_the_disk_before_the_member_acts_on_it() {
     let files = stopped_files(None);
     let mut running = RunningMember::new(files.clone());
-    running.hash_check(2, [(true, 5), (true, 5)]);
+    running.audit(2, [(true, 5), (true, 5)]);
     let operations = files.disk.operations();
     running.poll();
     assert_eq!(files.disk.operations(), operations);
@@ -457,12 +407,39 @@ fn a_corrupted_member_does_not_return_to_a_majority_that_lacks_its_data() {
 }
 
 #[test]
+fn a_copy_is_not_confirmed_by_a_member_that_has_the_same_source_or_is_outvoted() {
+    let source = empty_files();
+    let opened =
+        backend::Backend::open(source.disk.clone(), &source.database_path(), Default::default());
+    let (mut backend, mut committer) = opened.expect("a database");
+    let (store, _) = mvcc::Store::restore(&mut backend).expect("a store");
+    cluster().replace_members(&mut backend).expect("the members");
+    backend.set_consistent_index(20, 2);
+    committer.commit(backend.freeze().expect("a batch")).expect("a commit");
+    let (hash, _) = store.reader().hash_kv(0).expect("a hash");
+    let file = source.disk.open(&source.database_path(), Open::Read).expect("a file");
+    let mut database = vec![0; file.len().expect("a length") as usize];
+    file.read_exact_at(&mut database, 0).expect("a disk");
+
+    for standing in [Standing::Sound, Standing::Copied, Standing::Outvoted] {
+        let files = stopped_files(Some(Loss::Corruption));
+        let mut recovery = recovery(files.clone(), 1);
+        let file = HealFiles(files).receive_copy(database.len() as u64).expect("a file");
+        file.write_all_at(&database, 0).expect("a disk");
+        let mut round = round_with(&peer_report(true, PeerHash::Known(hash)));
+        round.peer_responses.entry(url(3)).and_modify(|peer| peer.standing = standing);
+        let step = recovery.take_copy(&round).expect("a step");
+        assert_eq!(matches!(step, Step::Start(_)), standing == Standing::Sound, "{step:?}");
+    }
+}
+
+#[test]
 fn members_without_a_status_report_outvote_only_within_the_term_of_a_confirmation() {
     for (term, stops) in [(2, true), (3, false)] {
         let mut running = RunningMember::new(stopped_files(None));
-        running.hash_check(2, [(true, 5), (true, 5)]);
-        assert!(!running.hash_check(term, [(true, 6), (true, 6)]));
-        assert_eq!(running.hash_check(term, [(true, 6), (true, 6)]), stops);
+        running.audit(2, [(true, 5), (true, 5)]);
+        assert!(!running.audit(term, [(true, 6), (true, 6)]));
+        assert_eq!(running.audit(term, [(true, 6), (true, 6)]), stops);
     }
 }
 
@@ -477,28 +454,24 @@ fn a_corrupted_voter_does_not_prove_that_the_healthy_ones_have_all_data() {
     let write = Entry { term: 3, index: 22, data: "a write".into(), ..Entry::default() };
     local.history.follow(&apply::Input::Entries(vec![election, write]));
     let etcd = peer_report(true, PeerHash::Known(hash(6)));
-    let quorate = |is_sound| PeerResponses {
-        peer_report: Some(PeerReport { is_sound, ..local.clone() }),
+    let quorate = |is_sound| Response {
+        report: Some(PeerReport { is_sound, ..local.clone() }),
         ..etcd.clone()
     };
     for (last, expected_result, blocker) in [
-        (quorate(false), HashCheckResult::Outvoted, Blocker::Needed),
-        (etcd.clone(), HashCheckResult::Diverged, Blocker::Unproven),
+        (quorate(false), Verdict::Outvoted, Blocker::Needed),
+        (etcd.clone(), Verdict::Diverged, Blocker::Unproven),
     ] {
         let mut running = RunningMember::new(stopped_files(None));
-        running.hash_check(2, [(true, 5), (true, 5)]);
-        let peers = (2..).zip([quorate(true), quorate(true), quorate(false), last]);
-        let hash_check = HashCheck { own: local.clone(), ..check_of(hash(5), peers) };
-        for _ in 0..2 {
-            let actions = running.with_facts(|monitor, facts| {
-                monitor
-                    .on_hash_check(MemberState { cluster: &five, ..facts }, &mut hash_check.clone())
-            });
-            assert!(
-                !actions.expect("a journal").iter().any(|item| matches!(item, Action::Stop(..)))
-            );
-        }
-        assert_eq!(running.monitor.last_result(), Some(expected_result));
+        running.audit(2, [(true, 5), (true, 5)]);
+        let driver = &mut running.driver;
+        driver.member.cluster = five.clone();
+        driver.local.hash = hash(5);
+        driver.report = local.clone();
+        driver.responses =
+            (2..).zip([quorate(true), quorate(true), quorate(false), last]).collect();
+        assert!((0..2).all(|_| !running.next_audit()));
+        assert_eq!(running.monitor.last_verdict(), Some(expected_result));
         let status = running.monitor.status();
         assert!(status.alarm.as_ref().is_some_and(|item| item.ends_with(&blocker.to_string())));
     }
@@ -507,10 +480,10 @@ fn a_corrupted_voter_does_not_prove_that_the_healthy_ones_have_all_data() {
 #[test]
 fn a_peer_that_lags_once_does_not_end_the_healing() {
     let mut running = RunningMember::new(stopped_files(None));
-    running.hash_check(2, [(true, 5), (true, 5)]);
-    assert!(!running.hash_check(2, [(true, 6), (false, 6)]));
-    assert_eq!(running.monitor.last_result(), Some(HashCheckResult::Diverged));
-    assert!((0..2).any(|_| running.hash_check(2, [(true, 6), (true, 6)])));
+    running.audit(2, [(true, 5), (true, 5)]);
+    assert!(!running.audit(2, [(true, 6), (false, 6)]));
+    assert_eq!(running.monitor.last_verdict(), Some(Verdict::Diverged));
+    assert!((0..2).any(|_| running.audit(2, [(true, 6), (true, 6)])));
 }
 
 /// Lets the member 4 join at the peer URL of `at`. Returns its first step that is not a wait.
@@ -564,18 +537,15 @@ fn a_learner_that_never_responds_is_an_alarm_until_it_is_gone() {
     let (blocked, id) = cluster_after_typo(&empty_files());
     let mut running = RunningMember::new(stopped_files(None));
     let mut alarm = |seconds, cluster: &Cluster| {
-        running.with_facts(|monitor, facts| {
-            monitor
-                .poll(MemberState { uptime: Duration::from_secs(seconds), cluster, ..facts })
-                .expect("a poll");
-            monitor.status().alarm
-        })
+        running.driver.member.cluster = cluster.clone();
+        running.poll_after(seconds).expect("a poll");
+        running.monitor.status().alarm
     };
-    assert_eq!([alarm(100, &blocked), alarm(110, &blocked)], [None, None]);
+    assert_eq!([alarm(100, &blocked), alarm(10, &blocked)], [None, None]);
     assert!(
-        alarm(130, &blocked).is_some_and(|text| text.contains(&format!("member remove {id:x}")))
+        alarm(20, &blocked).is_some_and(|text| text.contains(&format!("member remove {id:x}")))
     );
-    assert_eq!(alarm(131, &cluster()), None);
+    assert_eq!(alarm(1, &cluster()), None);
 }
 
 #[test]
@@ -598,44 +568,5 @@ fn a_member_stays_out_of_a_cluster_with_another_token() {
         let step = join(&empty_files(), 4, is_founder, token, list);
         assert_eq!(matches!(step, Step::Propose { .. }), joins, "{token:?} {step:?}");
         assert_eq!(matches!(step, Step::Refuse(HealRejection::OtherToken(_))), !joins);
-    }
-}
-
-#[test]
-fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_it() {
-    for (corruption, remote, hands_over) in [(None, 6, false), (Some("a page".to_owned()), 5, true)]
-    {
-        let mut running = RunningMember::new(stopped_files(None));
-        let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-        let peers = [(2, peer_report(false, PeerHash::Known(hash(remote))))];
-        let hash_check =
-            HashCheck { is_current: false, damage: corruption, ..check_of(hash(5), peers) };
-        let mut actions = running.on_hash_check(hash_check.clone());
-        for to in [2, 3] {
-            running.monitor.hold_snapshot(raft::Message { to, ..raft::Message::default() });
-        }
-        actions.extend(running.with_facts(Monitor::poll).expect("a poll"));
-        actions.extend(running.on_hash_check(hash_check));
-        assert!(!actions.iter().any(|action| matches!(action, Action::SendSnapshot(_))));
-        let successors = actions.iter().find_map(|action| match action {
-            Action::Consensus(replica::Event::Outvoted(ids)) => Some(ids.clone()),
-            _ => None,
-        });
-        assert_eq!(successors.unwrap_or_default(), Vec::from_iter(hands_over.then_some(2)));
-    }
-}
-
-#[test]
-fn a_snapshot_waits_for_some_more_hash_checks_if_a_voter_is_there_to_compare() {
-    for (is_third_current, expected) in [(true, 5), (false, 0)] {
-        let mut running = RunningMember::new(stopped_files(None));
-        let sent = (0..9).position(|_| {
-            running.monitor.hold_snapshot(raft::Message { to: 3, ..raft::Message::default() });
-            let peers = [(2, PeerResponses { is_current: is_third_current, ..Default::default() })];
-            let hash = KvHash { hash: 5, compact_revision: 0, revision: 9 };
-            let actions = running.on_hash_check(check_of(hash, peers));
-            actions.iter().any(|action| matches!(action, Action::SendSnapshot(_)))
-        });
-        assert_eq!(sent, Some(expected));
     }
 }

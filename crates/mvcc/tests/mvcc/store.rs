@@ -358,8 +358,16 @@ impl StoreWithModel {
                 assert_eq!(current, self.model.current_rev);
                 let at = if revision <= 0 { current } else { revision };
                 let live_keys = self.model.live_keys(at);
-                let keep = live_keys.values().map(|record| record.rev).collect();
-                if !live_keys.is_empty() || self.compactions.is_empty() {
+                // etcd overlooks a key that was deleted and put again at the hashed revision.
+                let before = self.model.live_keys(at - 1);
+                let is_empty = live_keys.iter().all(|(key, record)| {
+                    record.kv().create_revision == at && before.contains_key(key)
+                });
+                let reader = self.member.store.reader();
+                assert_eq!(reader.is_hashed_as_empty(at).expect("a revision"), is_empty);
+                let keep =
+                    live_keys.values().map(|record| record.rev).filter(|_| !is_empty).collect();
+                if !is_empty || self.compactions.is_empty() {
                     assert_eq!(hash.hash, self.model.hash(at, self.model.compact_rev, &keep));
                 }
             }

@@ -6,7 +6,7 @@ use raft::Message;
 use super::{Replica, voters};
 use crate::identity::IdentityCheck;
 use crate::message::{Effect, Event};
-use crate::missed::{MissedMembers, Standing};
+use crate::missed::{MissedMembers, RaftState};
 
 impl Replica {
     /// Keeps a new replica out of Raft for as long as `check` demands.
@@ -24,10 +24,9 @@ impl Replica {
     }
 
     pub(super) fn tick_identity_check(&mut self, out: &mut Vec<Effect>) {
-        self.missed.take_if(|check| check.is_complete());
         let Some(check) = &mut self.identity else {
             if let Some(mut check) = self.missed.take() {
-                check.tick(self.standing(), out);
+                check.tick(self.raft_state(), out);
                 self.missed = Some(check);
             }
             return;
@@ -42,13 +41,13 @@ impl Replica {
         }
         let Some(mut check) = self.missed.take() else { return true };
         let is_member = self.node.progress().iter().any(|(id, _)| id == message.from);
-        let is_admitted = check.admits(message, is_member, self.standing());
+        let is_admitted = check.admits(message, is_member, self.raft_state());
         self.missed = Some(check);
         is_admitted
     }
 
-    fn standing(&self) -> Standing {
-        Standing {
+    fn raft_state(&self) -> RaftState {
+        RaftState {
             leader: self.node.basic_status().soft_state.lead,
             is_only_voter: voters(&self.node).map(|(id, _)| id).eq([self.options.id]),
             election_ticks: self.options.election_ticks,

@@ -12,7 +12,6 @@ use raft::Storage;
 
 use super::transfer_rules::Reason;
 use super::{Replica, voters};
-use crate::comparison::Standing;
 use crate::message::Effect;
 use crate::slow_leader::{SlowLeaderDetector, Slowness};
 
@@ -32,11 +31,11 @@ pub(super) struct Placement {
     pub(super) round_commit: u64,
     /// The remaining ticks in which this member counts as short of disk space.
     pub(super) low_space_ticks: u32,
-    /// The last [`Event::Compared`](crate::Event::Compared).
-    pub(super) standing: Standing,
+    /// Whether its data [does not let it lead](crate::Event::MayLead).
+    pub(super) is_distrusted: bool,
     /// Ticks since this member has last led, or had a heartbeat.
     pub(super) leaderless_ticks: u32,
-    /// The possible successors that the last event has named.
+    /// The voters that have more disk space.
     pub(super) nominees: Vec<u64>,
     /// The last finding of `detector`.
     pub(super) slowness: Slowness,

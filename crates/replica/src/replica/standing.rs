@@ -1,4 +1,4 @@
-//! Keeps a member whose data is contradicted from leading, and from spreading that data.
+//! Keeps a member whose data is contradicted from leading.
 //!
 //! Its log is not in doubt, so it goes on voting and storing entries, and the quorum does not
 //! shrink.
@@ -8,11 +8,10 @@ use raft::{Message, MessageType};
 use super::Replica;
 use super::black_holes::ABSTAIN_ROUNDS;
 use super::transfer_rules::Reason;
-use crate::comparison::Standing;
 
 impl Replica {
     pub(super) fn is_outvoted(&self) -> bool {
-        self.placement.standing == Standing::Outvoted
+        self.placement.is_distrusted
     }
 
     /// Whether this member leaves the election to the others. If they fail, they may need its log,

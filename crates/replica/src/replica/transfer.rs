@@ -79,10 +79,10 @@ impl Replica {
                 let delay = self.placement.slowness.faster.get(&id)?;
                 return Some(u64::MAX - delay.as_micros() as u64);
             }
-            Reason::Outvoted if self.is_outvoted() => {
+            Reason::Outvoted => {
                 progress.recent_active && self.handicap_of(id, progress) != Some(Reason::Outvoted)
             }
-            Reason::LowSpace | Reason::Outvoted => self.placement.nominees.contains(&id),
+            Reason::LowSpace => self.placement.nominees.contains(&id),
             Reason::BlackHole => self.can_win(id, progress),
             Reason::Stalled | Reason::Stopping => progress.recent_active,
         };

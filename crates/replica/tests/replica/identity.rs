@@ -351,7 +351,7 @@ fn restored_among(size: u64) -> MemDisk {
     let options = crate::startup::options().log;
     datadir::founding::write_log(&disk, &cluster, &files.snap_dir(), &files.wal_dir, options)
         .expect("a WAL");
-    files.replace(datadir::StateFile::Origin, &[]).expect("an origin");
+    files.replace(datadir::StateFile::Origin, &[1; 12]).expect("an origin");
     disk
 }
 
@@ -414,6 +414,14 @@ fn a_member_that_a_restore_has_missed_gets_no_vote_until_it_is_restored() {
         }
         assert!(local.responds_to_candidate(Peer::Unaware));
     }
+}
+
+#[test]
+fn a_snapshot_from_etcd_is_not_taken_for_a_restore() {
+    let local = Local::restored_and_running(Vec::new());
+    let files = DataDir::new(local.disk.clone(), "/data".as_ref(), None);
+    assert!(!datadir::origin::Origin::survives_snapshot(&files, &[]).expect("a disk"));
+    assert!(local.restart().responds_to_candidate(Peer::Witness));
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Tests of the replica: its checks, and members that exchange messages.
 
-mod comparison;
 #[expect(dead_code, reason = "the tests of `datadir` use the rest")]
 #[path = "../../../datadir/tests/datadir/history.rs"]
 mod history;

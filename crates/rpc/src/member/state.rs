@@ -205,10 +205,9 @@ impl State {
 
     /// Publishes [`State::withholds_data`] and [`State::is_outvoted`]. Only the server calls this.
     #[doc(hidden)]
-    pub fn set_standing(&self, standing: replica::comparison::Standing) {
-        let is_outvoted = standing == replica::comparison::Standing::Outvoted;
-        self.is_outvoted.store(is_outvoted, Ordering::Release);
-        self.withholds_data.store(standing.is_stopped(), Ordering::Release);
+    pub fn set_service(&self, service: audit::Service) {
+        self.is_outvoted.store(service == audit::Service::Outvoted, Ordering::Release);
+        self.withholds_data.store(service != audit::Service::Full, Ordering::Release);
     }
 
     /// Whether the member cannot store or apply entries; see [`replica::Replica::is_stalled`].

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use heal::{HashCheckResult, Status};
+use audit::Verdict;
+use heal::Status;
 use metrics::{Metrics, optional};
 use prometheus::IntGauge;
 use prometheus::core::{Collector, Desc};
@@ -40,15 +41,15 @@ impl Collector for SelfHealCollector {
 }
 
 fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
-    let last_check = status.last_hash_check;
+    let last_check = status.last_audit;
     let verified_at =
         status.last_replacement.as_ref().and_then(|replacement| replacement.verified_at);
     let checks_total = optional::self_heal_audits_total();
     let last_outcome = optional::self_heal_last_audit_verdict();
-    for outcome in HashCheckResult::ALL {
-        let count = status.hash_checks.get(&outcome).copied().unwrap_or(0);
+    for outcome in Verdict::ALL {
+        let count = status.audits.get(&outcome).copied().unwrap_or(0);
         checks_total.with_label_values(&[outcome.name()]).inc_by(count);
-        let is_last = last_check.is_some_and(|last_check| last_check.result == outcome);
+        let is_last = last_check.is_some_and(|last_check| last_check.verdict == outcome);
         last_outcome.with_label_values(&[outcome.name()]).set(is_last.into());
     }
     let replacements_total = optional::self_heal_replacements_total();

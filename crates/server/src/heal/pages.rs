@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use audit::check_pages;
 use backend::PageRepairer;
-use heal::check_pages;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
@@ -14,15 +14,15 @@ use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
 
 #[derive(Clone)]
-pub(super) struct PageChecker {
+pub(crate) struct PageChecker {
     pub(super) requests: Arc<PeerRequests>,
-    pub(super) record: Arc<HealRecord>,
+    pub(crate) record: Arc<HealRecord>,
     pub(super) querier: PeerQuerier,
 }
 
 impl PageChecker {
     /// Returns the corruption that could not be repaired. The member goes on serving meanwhile.
-    pub(super) async fn run(&self) -> Option<String> {
+    pub(crate) async fn run(&self) -> Option<String> {
         let checker = self.clone();
         let runtime = Handle::current();
         let result = spawn_blocking(move || checker.check_and_repair(&runtime)).await;

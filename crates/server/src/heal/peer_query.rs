@@ -6,11 +6,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use api::http::PeerEndpoint;
+use audit::{PeerReport, Response};
 use bytes::Bytes;
 use cluster::{Cluster, Contact, Member, PeerRelease, TimeLimits};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use heal::{Answer, PeerReport, PeerResponses, Precheck, Round};
+use heal::{Answer, Precheck, Round};
 use platform::OsDisk;
 use tokio::time::timeout;
 use transport::{Call, Download, PeerUrl, SUCCESSOR_HEADER, Tls};
@@ -149,7 +150,7 @@ impl PeerQuerier {
     }
 
     pub(super) async fn fetch_report(&self, url: &str) -> Option<PeerReport> {
-        PeerReport::from_json(&self.peer_client.get(url, PeerEndpoint::History).await.ok()?.body)
+        self.peer_client.report(url).await.flatten()
     }
 
     /// Fetches a member's view of the membership, and determines whether it is up to date.
@@ -205,25 +206,21 @@ impl PeerQuerier {
         url: &str,
         membership: Option<&Answer>,
         hash_target: Option<HashTarget>,
-    ) -> Option<PeerResponses> {
+    ) -> Option<Response> {
         let HashTarget { revision, database_bytes } = hash_target?;
         let (cluster, is_caught_up) = match membership? {
             Answer::Empty => return None,
             Answer::Restored(cluster) | Answer::Stale(cluster) => (cluster, false),
             Answer::Current(cluster) => (cluster, true),
         };
-        let response = self.peer_client.get(url, PeerEndpoint::History).await.ok()?;
-        let heal_report = match response.status {
-            200 => Some(PeerReport::from_json(&response.body)?),
-            404 => None,
-            _ => return None,
-        };
+        let report = self.peer_client.report(url).await?;
         let result = self.peer_client.hash_to_compare(url, cluster.id(), revision, database_bytes);
         let hash = match result.await {
             Err(HashError::OtherCluster) => return None,
             result => result.ok().map(|(hash, _)| hash),
         };
-        Some(PeerResponses { is_current: is_caught_up, peer_report: heal_report, hash })
+        let standing = self.peer_client.version(url).await.ok()?.standing;
+        Some(Response { report, standing, ..Response::new(hash, is_caught_up) })
     }
 
     pub(super) async fn propose(

@@ -1,8 +1,6 @@
 //! Collects the local member's self-healing report ([`PeerReport`]).
 
-use std::sync::atomic::Ordering;
-
-use heal::PeerReport;
+use audit::PeerReport;
 
 use crate::peers::requests::PeerRequests;
 use crate::shared::heal_record::HealRecord;
@@ -15,11 +13,10 @@ impl PeerRequests {
         let apply::Answer::Tables { index, hash } = response else { return None };
         let cluster = self.state.cluster();
         let history = record.history.lock().for_peer_report(&cluster);
-        let is_verified = record.is_verified.load(Ordering::SeqCst);
         Some(PeerReport {
             index,
             history,
-            is_sound: is_verified,
+            is_sound: self.audit.summary.read().is_sound,
             tables: hash,
             repairs: !record.is_dry_run,
         })

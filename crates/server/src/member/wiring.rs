@@ -17,11 +17,11 @@ use wal::snap::Snapshotter;
 
 use super::LaunchContext;
 use crate::config::options;
-use crate::heal::monitor::MonitorHandle;
 use crate::peers::Peers;
 use crate::ports::connection_limit::FdBudget;
 use crate::ports::peer_port::PeerPort;
 use crate::shared::Shared;
+use crate::shared::audit_link::AuditLink;
 use crate::standby::SharedDetector;
 use crate::start::data_dir::{self, Loaded};
 use crate::start::failure::StartFailure;
@@ -33,12 +33,13 @@ use crate::storage::index_cache::ClosedDatabase;
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::apply::Outputs;
+use crate::threads::audit::AuditHandle;
 use crate::threads::commit::CommitInput;
 use crate::threads::peers::PeerIdentity;
 use crate::threads::publisher::Publisher;
 use crate::threads::reclaim::Reclaimer;
 use crate::threads::{self, Reporters, Threads};
-use crate::{LaunchError, heal, standby};
+use crate::{LaunchError, standby};
 
 type MemberDisk = MeteredDisk<Layered<SystemDisk, DiskGuard>, OsClock>;
 
@@ -60,24 +61,6 @@ pub(super) struct Features<'a> {
     pub(super) failover_detector: Arc<SharedDetector>,
 }
 
-impl Features<'_> {
-    /// Starts the tasks of a standby and the thread `self-heal`, if the member has them.
-    fn start(
-        self,
-        shared: &Shared<'_>,
-        components: &Components,
-        peers: &Peers,
-    ) -> Result<Option<MonitorHandle>, LaunchError> {
-        if let Some(tasks) = self.standby {
-            let commit_index = components.restored.replica.logged_commit();
-            let guard = components.disks.guard.clone();
-            tasks.start(shared, &peers.requests, commit_index, guard, peers.transport.handle());
-        }
-        let start = |record| heal::monitor::start(shared, &peers.requests, record, self.start_mode);
-        shared.self_heal.as_ref().map(start).transpose()
-    }
-}
-
 impl Components {
     /// Starts the stages behind the client I/O threads, from the last to the first. Also returns
     /// the queue of the thread `watch`.
@@ -86,13 +69,10 @@ impl Components {
         shared: &Shared<'_>,
         publisher: Publisher,
         peers: Peers,
-        monitor: Option<MonitorHandle>,
+        audit: AuditHandle,
     ) -> Result<(Threads, Arc<dyn WatchQueue>), LaunchError> {
         let Self { restored, disks, events, inputs, reporters } = self;
         let Restored { applier, hub, replica, committer, writer, wal_dir, .. } = restored;
-        // A dry run does not delay snapshots.
-        let snapshot_gate =
-            monitor.as_ref().filter(|_| shared.config.self_heal).map(|it| it.queue.clone());
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
         let disk_guard = disks.guard.clone();
         disk_guard.configure(&applier);
@@ -102,17 +82,10 @@ impl Components {
         let outputs =
             Outputs { commit: to_commit, peers: peers.clone(), disk_guard: disk_guard.clone() };
         let apply = threads::apply::start(shared, inputs, applier, publisher, outputs, watchers)?;
-        let consensus = threads::consensus::start(
-            shared,
-            events,
-            replica,
-            to_disk,
-            wal_dir,
-            &peers,
-            snapshot_gate,
-        )
-        // Apply holds a sender of its own queue, so it does not end by itself.
-        .inspect_err(|_| drop(shared.apply.send(apply::Input::Stop)))?;
+        let consensus =
+            threads::consensus::start(shared, events, replica, to_disk, wal_dir, &peers)
+                // Apply holds a sender of its own queue, so it does not end by itself.
+                .inspect_err(|_| drop(shared.apply.send(apply::Input::Stop)))?;
         let threads = Threads {
             inboxes: Arc::clone(&shared.inboxes),
             client_io: Vec::new(),
@@ -126,7 +99,7 @@ impl Components {
             scrub,
             transport: peers.transport,
             requests: peers.requests,
-            monitor,
+            audit,
             reporters,
             files: shared.config.files(),
         };
@@ -147,13 +120,19 @@ impl LaunchContext<'_> {
         let applier = &components.restored.applier;
         let readers = (applier.reader(), applier.leases());
         let publisher = Publisher::new(shared, applier);
-        let peers = self.start_peers(shared, &components, &features)?;
+        let (auditor, audit_link) = threads::audit::prepare(shared, applier.cluster());
+        let peers = self.start_peers(shared, &components, &features, audit_link)?;
         let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
-        let monitor = features.start(shared, &components, &peers)?;
+        if let Some(tasks) = features.standby {
+            let commit_index = components.restored.replica.logged_commit();
+            let guard = components.disks.guard.clone();
+            tasks.start(shared, &peers.requests, commit_index, guard, peers.transport.handle());
+        }
+        let audit = threads::audit::start(shared, auditor, &peers.requests, features.start_mode)?;
         let files = self.config.files();
         let recorded = self.force_flag.record(&files);
         recorded.map_err(|err| LaunchError::data_dir("write to", &files.member_dir(), err))?;
-        let (threads, to_watch) = components.start_stages(shared, publisher, peers, monitor)?;
+        let (threads, to_watch) = components.start_stages(shared, publisher, peers, audit)?;
         let access_log = threads.reporters.access_log_queue();
         match threads::client_io::start(shared, to_watch, forwarder, readers, tracer, access_log) {
             Ok(client_io) => Ok(Threads { client_io, ..threads }),
@@ -199,6 +178,7 @@ impl LaunchContext<'_> {
         shared: &Shared<'_>,
         Components { restored, reporters, .. }: &Components,
         features: &Features<'_>,
+        audit: AuditLink,
     ) -> Result<Peers, LaunchError> {
         let Restored { applier, peers: known_peers, origin, .. } = restored;
         let identity = PeerIdentity {
@@ -212,7 +192,15 @@ impl LaunchContext<'_> {
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
         let tls = &self.security.peers;
         let access_log = reporters.access_log_queue();
-        threads::peers::start(shared, tls, applier, unmetered, known_peers, access_log, identity)
+        threads::peers::start(
+            shared,
+            tls,
+            applier,
+            unmetered,
+            known_peers,
+            access_log,
+            (identity, audit),
+        )
     }
 }
 

@@ -13,7 +13,6 @@ use prost::Message as _;
 use rpc::State;
 use tracing::{info, warn};
 
-use super::leader_timer::LeaderTimer;
 use crate::VERSION;
 use crate::config::version_pin::VersionPin;
 use crate::peers::hedging::{is_connected, query_all};
@@ -101,10 +100,15 @@ fn warn_about_rollback(cluster: &Cluster, version_pin: VersionPin) -> bool {
 /// runtime.
 pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
     let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
-    let mut timer = LeaderTimer::new(interval);
+    let started_at = tokio::time::Instant::now();
+    let mut timer = cluster::LeaderTimer::new(interval);
     while !interval.is_zero() {
-        timer.wait(&requests.state).await;
+        let now = started_at.elapsed();
+        tokio::time::sleep(timer.next_poll(now).saturating_sub(now)).await;
         let term = requests.state.term.load(Ordering::Relaxed);
+        if !timer.poll(started_at.elapsed(), term, requests.state.is_leader()) {
+            continue;
+        }
         let cluster = requests.state.cluster();
         if cluster.downgrade().enabled
             && is_downgraded(

@@ -28,7 +28,7 @@ impl PeerRequests {
                 send(reply, result.map_err(forwarder::promotion_error_response));
             }
             Request::HashKv { revision, reply } => {
-                self.findings.on_hash_request();
+                self.audit.hash_requested.notify_one();
                 let result = self.hash_kv(revision).await;
                 let result = result.map(|(hash, current_revision)| HashKv {
                     revision: current_revision,

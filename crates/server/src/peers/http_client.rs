@@ -4,11 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use api::http::PeerEndpoint;
+use audit::{PeerHash, PeerReport, Standing};
 use cluster::old_peers::Answer as ReleaseAnswer;
 use cluster::{Cluster, Contact, InitialError, Member, PeerRelease, Version, hashes, hex};
 use http::{HeaderName, HeaderValue};
 use mvcc::KvHash;
-use replica::comparison::{PeerHash, Standing};
 use tracing::warn;
 use transport::{
     AWAITS_REDUNDANCY_HEADER, Answer, Call, Connections, DATA_HEADER, HashKv, MAX_LEARNERS_HEADER,
@@ -212,6 +212,17 @@ impl PeerHttpClient {
             Err(HashError::Compacted) => Ok((PeerHash::Compacted, None)),
             Err(HashError::Future) => Ok((PeerHash::Future, None)),
             Err(error) => Err(error),
+        }
+    }
+
+    /// The report of self-healing, which is `None` if the member has none. The result is `None` if
+    /// the request fails.
+    pub(crate) async fn report(&self, url: &str) -> Option<Option<PeerReport>> {
+        let response = self.get(url, PeerEndpoint::History).await.ok()?;
+        match response.status {
+            200 => PeerReport::from_json(&response.body).map(Some),
+            404 => Some(None),
+            _ => None,
         }
     }
 

@@ -1,8 +1,8 @@
 //! Lets peer tasks send requests to the local member's threads.
 
+mod learners;
 mod leases;
 mod pending;
-mod standing;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,8 +27,8 @@ use transport::Tls;
 
 use self::leases::KEY_LISTS_MAX;
 use self::pending::PendingRequests;
-use self::standing::Findings;
 use crate::shared::Shared;
+use crate::shared::audit_link::AuditLink;
 use crate::shared::internal_request_durations::InternalRequestDurations;
 use crate::shared::queues::{LEASE_REQUESTS_MAX, forwarded_requests_max};
 
@@ -55,7 +55,7 @@ pub(crate) struct PeerRequests {
     /// The members that responded as non-standbys, each with the time at which that connection was
     /// established.
     pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
-    pub(crate) findings: Findings,
+    pub(crate) audit: AuditLink,
 }
 
 impl fmt::Debug for PeerRequests {
@@ -70,6 +70,7 @@ impl PeerRequests {
         reader: mvcc::Reader,
         tls: Tls,
         access_log: Option<Arc<AccessLog>>,
+        audit: AuditLink,
     ) -> Self {
         let timeout = shared.config.request_timeout();
         let ids = RequestIds::new(shared.state.member_id, PEER_REACTOR);
@@ -88,7 +89,7 @@ impl PeerRequests {
             queued_lease_permits: Semaphore::new(LEASE_REQUESTS_MAX),
             key_list_permits: Semaphore::new(KEY_LISTS_MAX),
             ordinary_peers: Mutex::default(),
-            findings: Findings::default(),
+            audit,
             pending: Mutex::new(PendingRequests::new(
                 ids,
                 InternalRequestDurations::new(&shared.metrics, timeout),
@@ -99,7 +100,7 @@ impl PeerRequests {
     /// Replaces the reader, because the state was replaced.
     pub(crate) fn replace_reader(&self, reader: mvcc::Reader) {
         *self.reader.lock() = reader;
-        self.findings.on_snapshot();
+        self.audit.send(audit::Event::SnapshotInstalled);
     }
 
     /// Notifies the waiting task that its read may be served.
@@ -134,12 +135,6 @@ impl PeerRequests {
             None => Event::Propose(vec![replica::Proposal::new(id, data)]),
         };
         let _ = self.consensus.try_send(event);
-    }
-
-    /// Proposes the CORRUPT alarm for a member whose data differs from that of the others; 0 means
-    /// that it is not known which one.
-    pub(crate) fn raise_corrupt_alarm(&self, member_id: u64) {
-        self.propose_corrupt_alarm(AlarmAction::Activate, member_id);
     }
 
     /// Proposes to raise or to clear the CORRUPT alarm of a member.

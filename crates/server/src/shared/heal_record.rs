@@ -1,25 +1,23 @@
 //! State that a member's threads record for self-healing.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use apply::Applier;
-use heal::History;
+use audit::History;
 use parking_lot::Mutex;
 use replica::Replica;
 use tokio::sync::Notify;
 
-/// The state that the `self-heal` thread shares with apply, the scrub and the transport.
+/// The state that the `audit` thread shares with apply, the scrub and the transport.
 #[derive(Debug)]
 pub(crate) struct HealRecord {
     pub(crate) is_dry_run: bool,
     /// Apply records each entry here before it applies it.
     pub(crate) history: Mutex<History>,
-    /// See [`heal::PeerReport::is_sound`].
-    pub(crate) is_verified: AtomicBool,
     /// The member whose message was last rejected because of its history; 0 once the thread
-    /// `self-heal` has seen that.
+    /// `audit` has seen that.
     pub(crate) rejected_peer: AtomicU64,
-    /// The repaired pages that the thread `self-heal` has not counted yet.
+    /// The repaired pages that the thread `audit` has not counted yet.
     pub(crate) repaired_pages: AtomicU64,
     /// Notified when another member says that this one was removed.
     pub(crate) removed: Notify,
@@ -30,7 +28,6 @@ impl HealRecord {
         Self {
             is_dry_run,
             history: Mutex::new(history),
-            is_verified: AtomicBool::new(true),
             rejected_peer: AtomicU64::new(0),
             repaired_pages: AtomicU64::new(0),
             removed: Notify::new(),

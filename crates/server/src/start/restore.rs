@@ -22,7 +22,6 @@ use super::failure::StartFailure;
 use crate::LaunchError;
 use crate::config::options;
 use crate::config::version_pin::VersionPin;
-use crate::monitors::comparison;
 use crate::shared::Shared;
 use crate::storage::checksums::add_checksums;
 use crate::storage::index_cache;
@@ -93,7 +92,7 @@ pub(crate) fn restore<D: Disk>(
     .map_err(Refusal::from)?;
     let reader = applier.reader();
     if data_check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {
-        comparison::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
+        super::initial_check::check(&reader, applier.cluster(), config.request_timeout(), tls)?;
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
     let files = &storage.dir;

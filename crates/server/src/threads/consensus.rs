@@ -96,7 +96,6 @@ pub(crate) fn start(
     disk: Sender<DiskInput>,
     wal_dir: PathBuf,
     peers: &Peers,
-    monitor: Option<Sender<raft::Message>>,
 ) -> Result<ConsensusHandle, LaunchError> {
     let heal_record = shared.self_heal.clone().map(|record| (record, replica.term_start()));
     let awaits_transfer = Arc::new(AtomicBool::new(true));
@@ -116,7 +115,6 @@ pub(crate) fn start(
         apply: ApplyOutbox::new(shared.apply.clone()),
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
-        monitor,
         heal_record,
         on_corruption: CorruptionExit::new(shared.config),
         promoter: if shared.config.feature_gates.auto_promote_learners {
@@ -161,8 +159,6 @@ struct Consensus<C> {
     apply: ApplyOutbox,
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
-    /// The queue of the thread `self-heal`, if it runs.
-    monitor: Option<Sender<raft::Message>>,
     /// With self-healing, its record and the term start that it was last given.
     heal_record: Option<(Arc<HealRecord>, TermStart)>,
     on_corruption: CorruptionExit,
@@ -341,8 +337,9 @@ impl<C: Clock> Consensus<C> {
     fn promote_learner(&mut self) {
         let Some(promoter) = &mut self.promoter else { return };
         let requests = &self.peers.requests;
-        let may_vote =
-            |id| requests.is_ordinary(id) && !requests.findings.dissenters.lock().contains(&id);
+        let may_vote = |id| {
+            requests.is_ordinary(id) && !requests.audit.summary.read().dissenters.contains(&id)
+        };
         let Some(id) = promoter.tick(&self.replica, &self.state.cluster(), may_vote) else {
             return;
         };
@@ -453,10 +450,9 @@ impl<C: Clock> Consensus<C> {
             Effect::Probe(to) => self.link_prober.probe(&self.peers.transport, to),
             Effect::ResumeAppends(from) => self.peers.transport.resume_appends(from),
             Effect::DiscardAppends(from) => self.peers.transport.discard_appends(from),
-            Effect::SendSnapshot(message) => match &self.monitor {
-                Some(monitor) => drop(monitor.send(message)),
-                None => self.apply.send(apply::Input::SendSnapshot(message)),
-            },
+            Effect::SendSnapshot(message) => {
+                self.peers.requests.audit.send(audit::Event::SnapshotWanted(message));
+            }
             Effect::Install(snapshot) => {
                 // `Publisher::publish_all` sets this to 0 again when it publishes the state of the
                 // snapshot.

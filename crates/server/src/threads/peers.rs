@@ -22,9 +22,7 @@ use crate::LaunchError;
 use crate::config::version_pin::VersionPin;
 use crate::heal::donor::RunningMember;
 use crate::monitors::defrag_slots::DefragCoordinator;
-use crate::monitors::{
-    backup_marker, cluster_version, comparison, nospace_cause, peer_releases, redundancy,
-};
+use crate::monitors::{backup_marker, cluster_version, nospace_cause, peer_releases, redundancy};
 use crate::peers::emptied::EmptiedPeers;
 use crate::peers::origin_check::OriginCheck;
 use crate::peers::promotion::LocalPromoter;
@@ -32,6 +30,7 @@ use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, forwarder, members};
 use crate::ports::connection_limit::FdBudget;
 use crate::shared::Shared;
+use crate::shared::audit_link::AuditLink;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::queues::forwarded_requests_max;
@@ -55,12 +54,12 @@ pub(crate) fn start<D: Disk>(
     snapshotter: Snapshotter<D>,
     known_peers: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
-    identity: PeerIdentity,
+    (identity, audit): (PeerIdentity, AuditLink),
 ) -> Result<Peers, LaunchError> {
     let version_pin = identity.version_pin;
     let failover_detector = Arc::clone(&identity.failover_detector);
-    let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
-    let comparer = comparison::Comparer::new(&requests, shared.config.files());
+    let requests =
+        Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log, audit));
     let version = version_pin.version_for_peers(applier.cluster().version());
     let transport =
         start_transport(shared, tls, snapshotter, Arc::clone(&requests), version, identity)?;
@@ -74,13 +73,6 @@ pub(crate) fn start<D: Disk>(
     transport.handle().spawn(peer_releases::run(Arc::clone(&requests), metrics));
     let check_time = shared.config.downgrade_check_time;
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
-    comparison::register_metrics(&shared.metrics, &requests);
-    // Self-healing takes the same steps on its own thread.
-    if shared.self_heal.is_none() {
-        transport.handle().spawn(comparison::run(comparer));
-    }
-    let intervals = comparison::AlarmIntervals::new(shared.config);
-    transport.handle().spawn(comparison::raise_alarms(Arc::clone(&requests), intervals));
     let redundancy = redundancy::run(
         Arc::clone(&requests),
         Arc::downgrade(&transport),
@@ -286,6 +278,8 @@ impl Owner for EventReceiver {
         introduction: &[u8],
     ) -> Result<raft::Message, Box<dyn Error + Send + Sync>> {
         let message = datadir::received::check(&self.files, database, message)?;
+        let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
+        self.requests.audit.send_durably(audit::Event::SnapshotReceived(index))?;
         self.origin_check.accept_snapshot(&self.files, introduction)?;
         Ok(message)
     }
@@ -310,7 +304,7 @@ impl Owner for EventReceiver {
     }
 
     fn data_standing(&self) -> Option<&'static str> {
-        self.requests.findings.standing().to_header()
+        self.requests.audit.summary.read().standing.to_header()
     }
 
     fn standby(&self) -> Option<String> {

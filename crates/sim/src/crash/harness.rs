@@ -540,6 +540,9 @@ impl Harness {
                 Output::SendSnapshot(message, database) => {
                     self.route(index, message, Some(database));
                 }
+                Output::Audit(audit::Event::SnapshotWanted(message)) => {
+                    self.members[index].process.as_mut().expect("a process").send_snapshot(message);
+                }
                 Output::Reply(reply) => {
                     let applied = self.members[index]
                         .process
@@ -556,6 +559,7 @@ impl Harness {
                 | Output::CommandResponse(..)
                 | Output::LeaseResponse(..)
                 | Output::WatchResponse(_)
+                | Output::Audit(_)
                 | Output::Probe(_)
                 | Output::QueryMembers(_)
                 | Output::Removed => {}
@@ -617,8 +621,8 @@ impl Harness {
             return Ok(());
         };
         let receiver = message.to;
-        let is_taken =
-            process.receive_snapshot(message, &[], &body, self.rng.below(1000), false)?;
+        let taken = process.receive_snapshot(message, &[], &body, self.rng.below(1000), false)?;
+        let is_taken = taken.map(|message| process.send(Event::Peer(message))).is_some();
         let status = if is_taken { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.send_event(from, Event::SnapshotSent { to: receiver, status });
         Ok(())

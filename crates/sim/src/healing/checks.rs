@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use audit::Verdict;
 use bytes::Bytes;
-use heal::{Blocker, HashCheckResult, HealFiles, HealRejection, Loss};
+use heal::{Blocker, HealFiles, HealRejection, Loss};
 use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
 
@@ -63,13 +64,13 @@ impl World {
         self.after(2 * SECOND, Action::Boot(node));
     }
 
-    /// Sends a snapshot that the monitor has released. Corruption that no voter could contradict is
-    /// a known limitation, so the network loses such a snapshot. Any other corruption spreads, and
-    /// [`World::check_healer`] finds it.
-    pub(super) fn release_snapshot(&mut self, node: usize, message: Message) {
-        let Some((monitor, process)) = self.nodes[node].monitor() else { return };
-        if has_corrupt_record(&process.reader)
-            && monitor.last_result() == Some(HashCheckResult::Unknown)
+    /// Sends a snapshot that the auditor has released. With self-healing, corruption that no voter
+    /// could contradict is a known limitation, so the network loses such a snapshot. Any other
+    /// corruption spreads, and [`World::check_healer`] finds it.
+    pub(crate) fn release_snapshot(&mut self, node: usize, message: Message) {
+        if let Some((monitor, process)) = self.nodes[node].monitor()
+            && has_corrupt_record(&process.reader)
+            && monitor.last_verdict() == Some(Verdict::Unknown)
         {
             self.event_counts.insert(self.snapshot_limitation(), 1);
             let status = SnapshotStatus::Failure;
@@ -81,12 +82,12 @@ impl World {
         self.schedule(node);
     }
 
-    /// Checks that corruption neither spreads nor passes a hash check, and records when a member is
+    /// Checks that corruption neither spreads nor passes an audit, and records when a member is
     /// healed.
     pub(super) fn check_healer(&mut self, node: usize) {
         let host = &self.nodes[node];
         let Some((monitor, process)) = host.monitor() else { return };
-        let is_confirmed = monitor.last_result() == Some(HashCheckResult::Confirmed);
+        let is_confirmed = monitor.last_verdict() == Some(Verdict::Confirmed);
         if self.has_operator_errors() {
             return self.record_replacement_progress(node, is_confirmed);
         }
@@ -205,8 +206,8 @@ impl World {
     /// snapshot.
     pub(crate) fn is_tied(&self) -> bool {
         let Some(host) = self.leader().map(|leader| &self.nodes[leader]) else { return false };
-        let result = host.monitor().and_then(|(monitor, _)| monitor.last_result());
-        result == Some(HashCheckResult::Disputed) || host.standing().is_tied()
+        let result = host.monitor().and_then(|(monitor, _)| monitor.last_verdict());
+        result == Some(Verdict::Disputed) || host.standing().is_tied()
     }
 
     /// Why the members need an operator, if they do. An etcd member reports no history, so it
@@ -214,7 +215,7 @@ impl World {
     fn known_limitation(&self) -> Option<&'static str> {
         let lacks_proof = |host: &Node| {
             let keeps_data = match host.monitor() {
-                Some((monitor, _)) => monitor.last_result() == Some(HashCheckResult::Diverged),
+                Some((monitor, _)) => monitor.last_verdict() == Some(Verdict::Diverged),
                 None => host.blocker() == Some(Blocker::OtherHistory),
             };
             keeps_data && host.has_silent_corruption()

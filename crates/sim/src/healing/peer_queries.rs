@@ -1,14 +1,14 @@
-//! The peer queries of startup recovery and of the periodic hash check, which `server::heal` sends
+//! The peer queries of startup recovery and of audits, which `server::heal` sends
 //! over the peer port.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use audit::PeerReport;
 use cluster::{Cluster, Member};
-use heal::{Answer, PeerReport, PeerResponses};
+use heal::Answer;
 use replica::Event;
 
-use super::hash_checks::PendingCheck;
 use super::{HealingTask, url};
 use crate::plan::SECOND;
 use crate::request_id;
@@ -19,8 +19,8 @@ const QUERY_TIMEOUT: u64 = SECOND;
 /// The bits that mark the ID of a round's reads. The IDs of clients never have them.
 const QUERY_READ_ID_PREFIX: u64 = request_id::new(0, 2, 0);
 
-/// A linearizable read at some members. Startup recovery has one such round. A hash check has one
-/// for the member itself, one for the others, and another one for itself.
+/// A linearizable read at some members. Startup recovery has one such round. An audit has one for
+/// the member itself, one for the others, and another one for itself.
 #[derive(Debug, Default)]
 pub(super) struct QueryRound {
     id: u64,
@@ -28,8 +28,6 @@ pub(super) struct QueryRound {
     expected_responses: usize,
     /// The incarnation and the members of each node whose read has succeeded.
     responses: BTreeMap<usize, (u64, Cluster)>,
-    /// What a hash check has found in its earlier rounds.
-    pub(super) check: Option<PendingCheck>,
 }
 
 /// A member that dials a peer URL.
@@ -47,20 +45,15 @@ impl QueryRound {
 }
 
 impl Node {
-    pub(super) fn peer_report(&self) -> Option<PeerReport> {
-        let (monitor, process) = self.monitor()?;
+    pub(crate) fn peer_report(&self) -> Option<PeerReport> {
+        let (_, process) = self.monitor()?;
         Some(PeerReport {
             index: process.applier.applied_index(),
             history: process.history.as_ref()?.for_peer_report(process.applier.cluster()),
-            is_sound: monitor.is_sound(),
+            is_sound: self.is_sound(),
             tables: process.applier.hash_tables(),
             repairs: true,
         })
-    }
-
-    fn hash_report(&self, revision: i64, is_current: bool) -> Option<PeerResponses> {
-        let hash = self.respond(revision, is_current)?.hash;
-        Some(PeerResponses { is_current, peer_report: self.peer_report(), hash })
     }
 }
 
@@ -77,15 +70,10 @@ impl World {
         (0..self.nodes.len()).filter(responds).collect()
     }
 
-    pub(super) fn start_query_round(
-        &mut self,
-        node: usize,
-        targets: &[usize],
-        check: Option<PendingCheck>,
-    ) {
-        let mut query_round = QueryRound { check, ..QueryRound::default() };
-        query_round.id = QUERY_READ_ID_PREFIX | self.rng.below(1 << 40);
-        query_round.deadline = self.now + QUERY_TIMEOUT;
+    pub(crate) fn start_query_round(&mut self, node: usize, targets: &[usize]) {
+        let id = QUERY_READ_ID_PREFIX | self.rng.below(1 << 40);
+        let deadline = self.now + QUERY_TIMEOUT;
+        let mut query_round = QueryRound { id, deadline, ..QueryRound::default() };
         for other in targets {
             if let Some(process) = &self.nodes[*other].process
                 && process.applier.cluster().members().any(Member::is_published)
@@ -120,7 +108,7 @@ impl World {
     }
 
     pub(super) fn start_recovery_round(&mut self, node: usize) {
-        self.start_query_round(node, &self.reachable(node), None);
+        self.start_query_round(node, &self.reachable(node));
     }
 
     /// The members that dial the URL of a node.
@@ -160,7 +148,7 @@ impl World {
             let is_current = responders.contains(&other);
             let compared_revision = copy_revision.or(recovery.revision_to_compare());
             let hash_report = compared_revision
-                .and_then(|revision| self.nodes[other].hash_report(revision, is_current));
+                .and_then(|revision| self.nodes[other].respond(revision, is_current));
             responses
                 .peer_responses
                 .extend(hash_report.map(|hash_report| (url(other), hash_report)));

@@ -3,13 +3,15 @@
 
 use std::io;
 
+use audit::History;
 use backend::PageRepairer;
 use bytes::Bytes;
-use heal::{HealFiles, History, Step};
+use heal::{HealFiles, Step};
 use platform::File;
 
 use super::peer_queries::QueryRound;
 use super::{HealingTask, url};
+use crate::process::catch_panic;
 use crate::world::{Node, World};
 
 impl Node {
@@ -30,8 +32,22 @@ impl World {
         others.filter_map(|other| Some((url(other), self.nodes[other].records()?))).collect()
     }
 
-    /// Repairs the pages of a member that runs.
-    pub(super) fn repair_running(&mut self, node: usize) -> io::Result<()> {
+    /// Checks and repairs the pages of a member that runs. Returns the corruption that is left.
+    pub(crate) fn check_and_repair(&mut self, node: usize) -> io::Result<Option<String>> {
+        if self.check_pages(node).is_none() {
+            return Ok(None);
+        }
+        self.repair_running(node)?;
+        Ok(self.check_pages(node))
+    }
+
+    fn check_pages(&self, node: usize) -> Option<String> {
+        let reader = &self.nodes[node].process.as_ref()?.reader;
+        let checked = catch_panic(|| Ok(audit::check_pages(reader)));
+        checked.unwrap_or_else(|panic| Err(format!("{panic:?}"))).err()
+    }
+
+    fn repair_running(&mut self, node: usize) -> io::Result<()> {
         let Some(backend_reader) = self.nodes[node].records() else { return Ok(()) };
         let mut repairer = PageRepairer::new(bolt::ReadTx::clone(&backend_reader.snapshot()));
         for (_, source_peer) in self.repair_sources(node) {

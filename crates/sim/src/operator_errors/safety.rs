@@ -143,13 +143,12 @@ impl World {
             .collect();
         // A voter that lags has no hash for the revision of the sender's hash check.
         let checked_revision = self.nodes[from].monitor().map_or(0, |(monitor, process)| {
-            let last = monitor.status().last_hash_check;
+            let last = monitor.status().last_audit;
             last.map_or(process.reader.current_revision(), |audit| audit.revision)
         });
         for other in self.reachable(from).into_iter().filter(|peer| ![from, to].contains(peer)) {
             // The hash of a voter that has found itself corrupted does not count.
-            let is_healthy =
-                self.nodes[other].monitor().is_none_or(|(monitor, _)| monitor.is_sound());
+            let is_healthy = self.nodes[other].is_sound();
             let Some(process) = self.nodes[other].process.as_deref() else { continue };
             if !is_healthy
                 || !voters.contains(&process.id)

@@ -143,7 +143,7 @@ impl Process {
         }
         if let Some(reader) = output.restored.take() {
             observer.on_installed(&self.applier);
-            self.has_new_data = true;
+            out.push(Output::Audit(audit::Event::SnapshotInstalled));
             self.reader = reader.clone();
             self.watch.push_back(WatchInput::Restored(reader));
         }

@@ -206,8 +206,6 @@ impl Process {
             deferred_scans: VecDeque::new(),
             applier,
             is_slow_leader_check_scheduled: false,
-            pending_snapshots: None,
-            has_new_data: false,
             history: None,
             origin,
             log: disk_writer(log, disk, settings),

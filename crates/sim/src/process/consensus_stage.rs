@@ -92,10 +92,9 @@ impl Process {
                 let discards = matches!(effect, Effect::DiscardAppends(_));
                 observer.held_back_leaders += u64::from(self.resume_appends(from, discards));
             }
-            Effect::SendSnapshot(message) => match &mut self.pending_snapshots {
-                Some(pending) => pending.push(message),
-                None => self.send_snapshot(message),
-            },
+            Effect::SendSnapshot(message) => {
+                out.push(Output::Audit(audit::Event::SnapshotWanted(message)));
+            }
             Effect::Install(snapshot) => {
                 observer.on_install();
                 self.inputs.push_back(Input::Install(snapshot));

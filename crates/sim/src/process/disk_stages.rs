@@ -120,7 +120,7 @@ impl Process {
     }
 
     /// Receives the database of a snapshot in chunks, and then its message. With `is_truncated`,
-    /// the transfer breaks off in the middle. Returns whether Raft gets the message.
+    /// the transfer breaks off in the middle. Returns the message for Raft.
     ///
     /// # Errors
     /// If the disk fails.
@@ -131,7 +131,7 @@ impl Process {
         database: &[u8],
         unique_id: u64,
         is_truncated: bool,
-    ) -> Result<bool, Exit> {
+    ) -> Result<Option<Message>, Exit> {
         let index_of =
             |message: &Message| message.snapshot.as_ref().map_or(0, |it| it.metadata.index);
         let file = self.log.snapshotter().receive_db(index_of(&message), unique_id);
@@ -143,7 +143,7 @@ impl Process {
         }
         if is_truncated {
             file.abort();
-            return Ok(false);
+            return Ok(None);
         }
         let files = files_on(self.disk.clone());
         let message = match received::check(&files, file.path(), message) {
@@ -151,7 +151,7 @@ impl Process {
             Err(Rejection::Database(error @ Refusal::Disk(_))) => return Err(disk_error(error)),
             Err(_) => {
                 file.abort();
-                return Ok(false);
+                return Ok(None);
             }
         };
         if !Origin::survives_snapshot(&files, handshake).map_err(disk_error)? {
@@ -159,8 +159,7 @@ impl Process {
         }
         file.set_index(index_of(&message));
         file.finish().map_err(disk_error)?;
-        self.events.push_back(Event::Peer(message));
-        Ok(true)
+        Ok(Some(message))
     }
 
     pub(super) fn run_disk(&mut self, batch: usize, observer: &mut Observer) -> Result<(), Exit> {

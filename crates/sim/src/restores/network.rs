@@ -176,6 +176,11 @@ impl Site {
                 Output::SendSnapshot(message, database) => {
                     self.send_raft(index, message, Some(database))
                 }
+                Output::Audit(audit::Event::SnapshotWanted(message)) => {
+                    if let State::Running(process) = &mut self.machines[index].state {
+                        process.send_snapshot(message);
+                    }
+                }
                 Output::QueryMembers(peer) => self.request(index, peer, Content::ListQuery(peer)),
                 Output::Reply(reply) if reply.result.is_ok() => {
                     self.acknowledge(index, reply.id)?
@@ -331,7 +336,9 @@ impl Site {
         };
         let is_taken = self.guard(index, |site| match &mut site.machines[index].state {
             State::Running(process) => {
-                process.receive_snapshot(message, &handshake, &database, unique_id, false)
+                let taken =
+                    process.receive_snapshot(message, &handshake, &database, unique_id, false)?;
+                Ok(taken.map(|message| process.send(Event::Peer(message))).is_some())
             }
             _ => Ok(false),
         })?;

@@ -308,8 +308,14 @@ impl World {
         }
         let result =
             process.receive_snapshot(message, &handshake, &database, unique_id, is_truncated);
-        let status =
-            if result == Ok(true) { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+        let mut status = SnapshotStatus::Failure;
+        if let Ok(Some(message)) = &result {
+            let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
+            if matches!(self.audit(to, audit::Event::SnapshotReceived(index)), Ok(true)) {
+                self.send_event(to, Event::Peer(message.clone()));
+                status = SnapshotStatus::Finish;
+            }
+        }
         if status == SnapshotStatus::Finish && self.faults_enabled {
             self.maybe_disrupt_install(to);
         }

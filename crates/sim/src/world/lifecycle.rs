@@ -93,7 +93,7 @@ impl World {
         host.outputs.clear();
         host.lease_forwarding = LeaseForwarding::default();
         host.apply_delay = ApplyDelay::default();
-        host.comparisons = None;
+        host.audits = None;
         host.healing.task = None;
         host.standby.failover = None;
         host.backup = None;
@@ -266,7 +266,7 @@ impl World {
                 let wal::Metadata { node_id, cluster_id } = self.nodes[node].identity.metadata;
                 self.trace
                     .log(self.now, || format!("m{node} starts as {node_id:x} of {cluster_id:x}"));
-                self.start_comparisons(node);
+                self.start_audits(node);
                 self.after_step(node, out, result);
                 self.connect_peers(node);
             }

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use platform::MemDisk;
 
+use crate::audits::Audits;
 use crate::backups::Backup;
-use crate::comparisons::ComparisonTask;
 use crate::healing::HealingState;
 use crate::operator_errors::Deployment;
 use crate::process::{Identity, Output, Process, STAGES, Stage};
@@ -96,8 +96,8 @@ pub struct Node {
     pub is_emptied: bool,
     /// Whether a bit has ever flipped on its disk. A `.snap` file stays corrupted after a start.
     pub has_flipped_bit: bool,
-    /// The comparisons of its process.
-    pub(crate) comparisons: Option<ComparisonTask>,
+    /// The audits of its process.
+    pub(crate) audits: Option<Audits>,
     /// Its self-healing, in runs that have it.
     pub healing: HealingState,
     /// Its flags and volumes, in runs with operator errors.
@@ -152,7 +152,7 @@ impl Node {
             is_corrupted: false,
             is_emptied: false,
             has_flipped_bit: false,
-            comparisons: None,
+            audits: None,
             healing: HealingState::default(),
             deployment: Deployment::default(),
             standby: StandbyState::default(),

@@ -221,6 +221,9 @@ impl World {
                 Output::SendSnapshot(message, database) => {
                     self.send_snapshot(node, message, database);
                 }
+                Output::Audit(event) => {
+                    self.audit(node, event).expect("only an audit makes a member exit");
+                }
                 Output::Probe(to) => self.send_probe(node, to),
                 Output::QueryMembers(peer) => self.query_member_list(node, peer),
                 // As in etcd, it stays for a moment, so that the others learn that the removal is

@@ -1,8 +1,8 @@
 //! Short runs of each kind of simulation.
 
+mod audits;
 mod bottlenecks;
 mod catch_up;
-mod comparisons;
 mod crash;
 mod fault_pairs;
 mod features;

@@ -1,6 +1,5 @@
 //! Runs some seeds in every build. A bug that a seed has found gets a test in the crate that was
-//! wrong, since a seed's plan changes with the simulator. `.ci/run` runs the seeds that have led to
-//! a fix.
+//! wrong, since a seed's plan changes with the simulator.
 
 use std::process::Command;
 use std::thread;

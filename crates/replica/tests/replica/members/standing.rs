@@ -1,6 +1,4 @@
-//! A member whose data is contradicted neither leads nor sends snapshots.
-
-use replica::comparison::Standing;
+//! A member whose data is contradicted does not lead.
 
 use super::*;
 
@@ -14,7 +12,7 @@ fn sends(effects: &[Effect], msg_type: MessageType) -> Option<&Message> {
 #[test]
 fn an_outvoted_leader_hands_over_to_a_voter_that_is_not_outvoted() {
     let mut leader = leader(7);
-    run(&mut leader, Event::Compared(Standing::Outvoted));
+    run(&mut leader, Event::MayLead(false));
     for (id, hint) in [(2, 6), (3, 0)] {
         run(&mut leader, Event::Peer(Message { index: 2, ..from(id, MessageType::AppResp, 2) }));
         let alive = Message { index: hint, ..from(id, MessageType::HeartbeatResp, 2) };
@@ -27,7 +25,7 @@ fn an_outvoted_leader_hands_over_to_a_voter_that_is_not_outvoted() {
 #[test]
 fn an_outvoted_follower_says_so_and_campaigns_only_if_the_others_elect_nobody() {
     let mut follower = member(1, 7);
-    run(&mut follower, Event::Compared(Standing::Outvoted));
+    run(&mut follower, Event::MayLead(false));
     let effects = run(&mut follower, Event::Peer(from(2, MessageType::Heartbeat, 2)));
     assert_eq!(sends(&effects, MessageType::HeartbeatResp).map(|message| message.index), Some(6));
     let effects = run(&mut follower, Event::Peer(from(2, MessageType::TimeoutNow, 2)));

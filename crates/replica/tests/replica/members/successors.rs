@@ -68,7 +68,7 @@ fn successor(reason: Reason, followers: [Follower; 2]) -> Option<u64> {
             events.extend((follower == Gone).then_some((id, Event::Gone(id))));
         }
         events.extend(has(Reason::LowSpace).then(|| (4, Event::ShortOfSpace(vec![2, 3]))));
-        events.extend(has(Reason::Outvoted).then(|| (4, Event::Outvoted(vec![2, 3]))));
+        events.extend(has(Reason::Outvoted).then(|| (4, Event::MayLead(false))));
         events.extend(has(Reason::Stopping).then_some((4, Event::Stop)));
         if !has(Reason::Stalled) {
             events.push((if has(Reason::Slow) { 24 } else { 4 }, Event::Persisted(Vec::new())));

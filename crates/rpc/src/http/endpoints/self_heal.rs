@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use audit::Verdict;
 use cluster::hex;
-use heal::{HashCheckResult, Repairs};
+use heal::Repairs;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Serialize;
@@ -54,16 +55,16 @@ fn report(state: &State) -> Report {
         Some(_) => "on",
     };
     let status = status.unwrap_or_default();
-    let count = |result: HashCheckResult| status.hash_checks.get(&result).copied().unwrap_or(0);
+    let count = |result: Verdict| status.audits.get(&result).copied().unwrap_or(0);
     Report {
         member_id: hex(state.member_id),
         mode,
-        audits: HashCheckResult::ALL.map(|result| (result.name(), count(result))).into(),
+        audits: Verdict::ALL.map(|result| (result.name(), count(result))).into(),
         alarm: status.alarm,
-        last_audit: status.last_hash_check.map(|hash_check| HashCheckReport {
+        last_audit: status.last_audit.map(|hash_check| HashCheckReport {
             time: time_text(hash_check.time),
             revision: hash_check.revision,
-            verdict: hash_check.result.name(),
+            verdict: hash_check.verdict.name(),
         }),
         repairs: status.repairs,
         replacements: status.replacements,
