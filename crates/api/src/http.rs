@@ -7,6 +7,12 @@ mod sender;
 
 pub use sender::{PageRejection, Sender};
 
+/// What a member answers before it is ready, with status 503 and the reason. Afterwards it is
+/// [`ClientEndpoint::Version`].
+pub const STARTUP_PATH: &str = "/version?startup";
+/// The protocol that a client offers in ALPN if it is going to request [`STARTUP_PATH`].
+pub const STARTUP_PROTOCOL: &str = "quorate-startup";
+
 /// Defines an enum of endpoints together with the list of all its variants.
 macro_rules! endpoints {
     ($(#[$doc:meta])* $name:ident { $($endpoint:ident = $path:literal,)* }) => {

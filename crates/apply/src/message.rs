@@ -190,7 +190,7 @@ pub struct Output {
     /// Log messages about users and roles.
     pub notes: Vec<auth::LogMessage>,
     /// Candidates for a leadership transfer, because this member is low on disk space.
-    pub successors: Vec<u64>,
+    pub transferees: Vec<u64>,
     /// Space management events, for logging.
     pub space_events: Vec<crate::SpaceEvent>,
     /// The prefixes that have reached their quotas, for logging.

@@ -88,7 +88,7 @@ pub(crate) struct PolicyActions {
     /// The level of the disks, if it has changed.
     pub(crate) level: Option<DiskLevel>,
     /// Candidates for a leadership transfer.
-    pub(crate) successors: Vec<u64>,
+    pub(crate) transferees: Vec<u64>,
     /// Whether to take a snapshot, so that older WAL segments can be purged.
     pub(crate) is_snapshot_due: bool,
     /// Whether to commit without a write. The last pages of a compaction count as free only after
@@ -228,7 +228,7 @@ impl Policy {
             compaction: self.compaction(now, input),
             alarm: self.alarm(now, input),
             level,
-            successors: self.disks.successors(input),
+            transferees: self.disks.transferees(input),
             is_snapshot_due: input
                 .usage
                 .disk

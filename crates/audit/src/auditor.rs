@@ -55,7 +55,7 @@ pub struct Healing {
     pub has_known_origin: bool,
     /// The last term of the data when a majority last confirmed it.
     pub confirmed_term: u64,
-    /// Whether the data is a successor's, which has never been verified.
+    /// Whether the data is a replacement's, which has never been verified.
     pub is_provisional: bool,
     /// Whether the member promotes itself once it is confirmed.
     pub awaits_promotion: bool,

@@ -88,9 +88,9 @@ pub struct LocalHash {
     /// The hash.
     pub hash: KvHash,
     /// Whether the same data can have another hash over the same revisions. That is so if a store
-    /// was compacted, and [etcd finds no key](Reader::is_hashed_as_empty) at the revision: it has one
-    /// hash until a compaction there, one that this compaction records, and in etcd others while
-    /// the earlier compaction is running.
+    /// was compacted, and [etcd finds no key](Reader::is_hashed_as_empty) at the revision: it has
+    /// one hash until a compaction there, one that this compaction records, and in etcd others
+    /// while the earlier compaction is running.
     pub is_ambiguous: bool,
 }
 

@@ -207,14 +207,14 @@ impl History {
     }
 
     /// This history as it is reported to peers. A removal that was proposed twice can reopen a
-    /// reservation whose successor has already joined and been removed.
+    /// reservation whose replacement has already joined and been removed.
     #[must_use]
     pub fn for_peer_report(&self, cluster: &Cluster) -> Self {
         let reservations = self.reservations.without(|id| cluster.is_removed(id));
         Self { reservations, offered: Vec::new(), ..self.clone() }
     }
 
-    /// The reservation for the successor of the member that had these URLs.
+    /// The reservation for the replacement of the member that had these URLs.
     #[must_use]
     pub fn reservation_for(&self, peer_urls: &[String]) -> Option<Reservation> {
         self.reservations.find(peer_urls)

@@ -22,8 +22,8 @@ mod history;
 mod message;
 mod peer_report;
 mod permits;
+pub mod replacement;
 mod reservation;
-pub mod successor;
 mod tally;
 
 pub use auditor::{Auditor, Healing, Options, SelfHeal, View};

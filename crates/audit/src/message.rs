@@ -162,8 +162,8 @@ pub struct Audit {
     pub revision: i64,
     /// The verdict.
     pub verdict: Verdict,
-    /// Whether the audit before has found a fault, too. Only then may the member act on one, because
-    /// the hash of an etcd member can be wrong during a compaction.
+    /// Whether the audit before has found a fault, too. Only then may the member act on one,
+    /// because the hash of an etcd member can be wrong during a compaction.
     pub is_repeated: bool,
     /// Whether the data is correct although a majority has other data, which happens if several
     /// members have the same corruption.

@@ -28,7 +28,7 @@ pub struct PeerReport {
 
 impl PeerReport {
     /// Whether the local member of `cluster` has removed itself, and its slot is reserved for its
-    /// successor.
+    /// replacement.
     #[must_use]
     pub fn keeps_place_of(&self, cluster: &Cluster) -> bool {
         if known_bug!("heal-ignores-returned-volume") {

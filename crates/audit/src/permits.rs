@@ -2,8 +2,8 @@
 
 use datadir::Standing;
 
-/// Which requests of clients a member's data lets it serve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Which requests of clients a member's data lets it serve, from the most to the fewest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Service {
     /// All.
     Full,

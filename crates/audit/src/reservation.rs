@@ -1,7 +1,7 @@
-//! Remembers the members that have removed themselves and have no successor yet.
+//! Remembers the members that have removed themselves and have no replacement yet.
 //!
 //! If the volume of such a member is replaced, its journal is gone, and the list of members does
-//! not show who has removed it. So the removal carries the ID of the successor, and the other
+//! not show who has removed it. So the removal carries the ID of the replacement, and the other
 //! members report it.
 
 use cluster::Member;
@@ -9,17 +9,17 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType};
 use replica::MemberType;
 use serde::{Deserialize, Serialize};
 
-use crate::successor;
+use crate::replacement;
 
 /// More members than any cluster can lose.
 const RESERVATIONS_MAX: usize = 16;
 
-/// The slot of the removed member `old`, reserved for its successor `new`.
+/// The slot of the removed member `old`, reserved for its replacement `new`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
     /// The ID of the removed member.
     pub old: u64,
-    /// The ID of its successor.
+    /// The ID of its replacement.
     pub new: u64,
 }
 
@@ -31,13 +31,13 @@ impl Reservation {
         ConfChange { id: self.new, change_type, node_id: self.old, ..ConfChange::default() }
     }
 
-    /// Whether the member had these URLs, from which the ID of its successor follows.
+    /// Whether the member had these URLs, from which the ID of its replacement follows.
     fn matches_peer_urls(self, peer_urls: &[String]) -> bool {
         let old = Member { id: self.old, peer_urls: peer_urls.to_vec(), ..Member::default() };
         let with_role = |is_learner| Member { is_learner, ..old.clone() };
         [false, true]
             .into_iter()
-            .any(|is_learner| successor::id_after(&with_role(is_learner)) == self.new)
+            .any(|is_learner| replacement::id_after(&with_role(is_learner)) == self.new)
     }
 }
 
@@ -67,7 +67,7 @@ impl Reservations {
                 self.0.push(reservation);
             } else if MemberType::from_id(change.node_id).is_some() {
                 // An addition may be rejected, so only a promotion, an update or a removal shows
-                // that the successor has joined.
+                // that the replacement has joined.
                 let is_addition = change.change_type == ConfChangeType::AddLearnerNode;
                 self.0.retain(|existing| is_addition || existing.new != change.node_id);
             } else if !is_removal {
@@ -78,7 +78,7 @@ impl Reservations {
         }
     }
 
-    /// Leaves out those whose successor meets a condition.
+    /// Leaves out those whose replacement meets a condition.
     pub(crate) fn without(&self, is_gone: impl Fn(u64) -> bool) -> Self {
         Self(self.0.iter().copied().filter(|reservation| !is_gone(reservation.new)).collect())
     }
@@ -105,7 +105,7 @@ mod tests {
     fn only_a_removal_by_the_member_itself_keeps_its_slot_and_only_until_it_is_taken() {
         let urls = vec!["http://m1:2380".to_owned()];
         let old = Member { id: 7, peer_urls: urls.clone(), ..Member::default() };
-        let reservation = Reservation { old: 7, new: successor::id_after(&old) };
+        let reservation = Reservation { old: 7, new: replacement::id_after(&old) };
         let after = |changes: &[ConfChange]| {
             let entry = |change: &ConfChange| Entry {
                 entry_type: EntryType::ConfChange,

@@ -18,7 +18,8 @@ pub enum Verdict {
     Disputed,
     /// A majority of the voters agrees on other data.
     Outvoted,
-    /// A majority of the voters has other data, and lacks or may lack some of this member's changes.
+    /// A majority of the voters has other data, and lacks or may lack some of this member's
+    /// changes.
     Diverged,
     /// The member's own files show that its database is corrupted, or it was deleted.
     Corrupted,

@@ -5,7 +5,7 @@ use std::io::Read;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::witness::Witness;
+use crate::put_hash::PutHash;
 use crate::{Encryption, Error, Result};
 
 /// The zstd compression level. Higher levels gain little on Kubernetes objects, and would not keep
@@ -28,9 +28,9 @@ pub(crate) struct Block {
     /// In a segment, the last revision of this block.
     #[prost(int64, tag = "4")]
     pub(crate) last_revision: i64,
-    /// In an encrypted segment, the witnesses of some puts of this block.
+    /// In an encrypted segment, the hashes of some puts of this block.
     #[prost(message, repeated, tag = "5")]
-    pub(crate) witnesses: Vec<Witness>,
+    pub(crate) put_hashes: Vec<PutHash>,
 }
 
 impl Block {

@@ -20,7 +20,7 @@ use crate::catalog::timeline_ids;
 use crate::format::{DIGEST_BYTES, SHAPE_BYTES, fingerprint};
 use crate::name::ObjectName;
 use crate::object::sha256;
-use crate::witness::{Witness, short_hash};
+use crate::put_hash::{PutHash, short_hash};
 use crate::{BaseSnapshot, Change, Error, Result, Store, Timeline};
 
 /// The length of a label. It distinguishes keys, and leaves out about 190 bits of an X25519 key.
@@ -156,25 +156,26 @@ impl Encryption {
 
     /// Prepares the metadata of a base snapshot for the store, where it is readable without a key.
     pub(crate) fn prepare_metadata(&self, base_snapshot: BaseSnapshot) -> BaseSnapshot {
-        let witnesses = base_snapshot.witnesses.iter().map(|witness| self.mask_witness(*witness));
+        let put_hashes =
+            base_snapshot.put_hashes.iter().map(|put_hash| self.mask_put_hash(*put_hash));
         BaseSnapshot {
             fingerprint: self.mask(&base_snapshot.fingerprint),
-            witnesses: witnesses.collect(),
+            put_hashes: put_hashes.collect(),
             recipients: self.labels(),
             ..base_snapshot
         }
     }
 
-    /// Turns a witness into its stored form. With recipients, that needs their whole public keys.
-    pub(crate) fn mask_witness(&self, witness: Witness) -> Witness {
+    /// Turns a put hash into its stored form. With recipients, that needs their whole public keys.
+    pub(crate) fn mask_put_hash(&self, put_hash: PutHash) -> PutHash {
         if self.recipients.is_empty() {
-            return witness;
+            return put_hash;
         }
         let secret = sha256(self.recipients.keys());
-        Witness { hash: short_hash(&[&secret, &witness.hash.to_be_bytes()]), ..witness }
+        PutHash { hash: short_hash(&[&secret, &put_hash.hash.to_be_bytes()]), ..put_hash }
     }
 
-    /// Whether the fingerprints and witnesses of an object with these labels can be compared
+    /// Whether the fingerprints and put hashes of an object with these labels can be compared
     /// exactly.
     pub(crate) fn can_compare(&self, labels: &[String]) -> bool {
         labels.is_empty() || labels == self.labels()

@@ -10,7 +10,7 @@ use prost::Message;
 use crate::Nanos;
 use crate::block::Block;
 use crate::idle::WriterInfo;
-use crate::witness::Witness;
+use crate::put_hash::PutHash;
 
 /// The lengths of the two parts of a [`fingerprint`].
 pub(crate) const DIGEST_BYTES: usize = 32;
@@ -79,9 +79,9 @@ pub struct BaseSnapshot {
     /// The storage version of the database; empty for etcd before 3.6, and in old stores.
     #[prost(string, tag = "23")]
     pub(crate) storage_version: String,
-    /// The witnesses of some live keys; empty in old stores.
+    /// The put hashes of some live keys; empty in old stores.
     #[prost(message, repeated, tag = "24")]
-    pub(crate) witnesses: Vec<Witness>,
+    pub(crate) put_hashes: Vec<PutHash>,
 }
 
 impl BaseSnapshot {

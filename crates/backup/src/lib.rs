@@ -37,6 +37,7 @@ mod point;
 mod prefix;
 mod progress;
 mod prune;
+mod put_hash;
 mod rebuild;
 mod resolve;
 mod revisions;
@@ -46,7 +47,6 @@ mod time;
 mod timeline;
 mod verification;
 mod verify;
-mod witness;
 
 pub use catalog::Catalog;
 pub use discontinuity::Discontinuity;

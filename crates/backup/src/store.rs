@@ -149,8 +149,8 @@ impl Store {
                 let mut segment = parse::<Segment>(name, message.clone())?;
                 let mut block = self.pack_bytes(message).await?;
                 if !block.recipients.is_empty() {
-                    let mask = |witness| self.encryption.mask_witness(witness);
-                    block.witnesses = segment.witnesses().map(mask).collect();
+                    let mask = |put_hash| self.encryption.mask_put_hash(put_hash);
+                    block.put_hashes = segment.put_hashes().map(mask).collect();
                 }
                 let last = segment.revisions.pop().unwrap_or_default();
                 object.fingerprint = self.encryption.mask(&fingerprint(&last.changes));

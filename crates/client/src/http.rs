@@ -73,6 +73,27 @@ impl Client {
         }
     }
 
+    /// Asks the member at `endpoint` why it is not ready, and returns `None` if it is. This needs
+    /// no login. Unlike quorate, etcd does not answer before it is ready.
+    ///
+    /// # Errors
+    /// Those of [`Client::http`].
+    pub async fn startup_reason(&self, endpoint: &str) -> Result<Option<String>> {
+        let caller = self.caller();
+        let target = Target::parse(endpoint)?;
+        let tls = caller.security().startup_connector(Scheme::of(endpoint))?;
+        let request = request(&target, api::http::STARTUP_PATH, None, None)?;
+        let work = Box::pin(async {
+            send(connect(&target, tls.as_ref(), caller.connect_timeout()).await, request).await
+        });
+        let limit = self.options().timeout.unwrap_or(Duration::MAX);
+        let response = timeout(limit, work).await.map_err(|_| Error::timed_out(None, true))??;
+        // A load balancer may send this status, too.
+        let body = String::from_utf8_lossy(&response.body);
+        let reason = body.strip_prefix("etcdserver: ").map(|reason| reason.trim_end().to_owned());
+        Ok(reason.filter(|_| response.status == StatusCode::SERVICE_UNAVAILABLE.as_u16()))
+    }
+
     async fn http_with_auth(
         &self,
         endpoint: &str,

@@ -148,6 +148,8 @@ pub(crate) struct Security {
     grpc_connector_cache: Arc<OnceLock<Connector>>,
     /// The connector for HTTP endpoints. Created lazily.
     http_connector_cache: Arc<OnceLock<Connector>>,
+    /// The connector for [`api::http::STARTUP_PATH`]. Created lazily.
+    startup_connector_cache: Arc<OnceLock<Connector>>,
 }
 
 impl Security {
@@ -173,6 +175,12 @@ impl Security {
     /// Like [`Self::connector`], for HTTP endpoints.
     pub(crate) fn http_connector(&self, scheme: Scheme) -> Result<Option<Connector>> {
         self.cached_connector(&self.http_connector_cache, HTTP_PROTOCOLS, scheme)
+    }
+
+    /// Like [`Self::connector`], for a member that may not be ready.
+    pub(crate) fn startup_connector(&self, scheme: Scheme) -> Result<Option<Connector>> {
+        let protocols = [api::http::STARTUP_PROTOCOL, HTTP_PROTOCOLS[0]];
+        self.cached_connector(&self.startup_connector_cache, &protocols, scheme)
     }
 
     #[cfg_attr(not(feature = "tls"), expect(unreachable_code, reason = "there is no connector"))]

@@ -1,6 +1,6 @@
 //! Checks what etcd assumes of the records of a database, and of the files of a data directory.
 //!
-//! etcd stops where such an assumption does not hold. `crates/replica/README.md` lists
+//! etcd stops where such an assumption does not hold. `crates/datadir/README.md` lists
 //! them. The page structure is checked by `bolt`. Nothing here changes a file.
 //!
 //! The findings are those of etcd 3.7. They mean corruption only if there is no

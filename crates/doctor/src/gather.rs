@@ -8,6 +8,7 @@ mod hashes;
 mod reviews;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::time::Instant;
 
 use client::cluster::Member as Entry;
@@ -18,7 +19,7 @@ use futures_util::future::join_all;
 use metrics::Readings;
 
 use crate::state::{
-    ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, is_superseded,
+    ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, is_fenced,
 };
 use crate::{Check, Options};
 
@@ -118,14 +119,27 @@ impl From<client::Error> for Failure {
             error if is_denied => format!("{error}; log in as a user with the role root"),
             error => error.to_string(),
         };
-        Self { text, is_denied, is_timeout }
+        Self { is_denied, is_timeout, ..Self::new(text) }
     }
 }
 
 async fn fetch_statuses(client: &Client, urls: BTreeSet<String>) -> Statuses {
     let fetch = |url: String| async move {
-        let status = client.status(&url).await.map_err(Failure::from);
-        (url, status)
+        // A member that is not ready lets the status time out, so both requests run at once.
+        let mut status = pin!(client.status(&url));
+        let mut reason = pin!(client.startup_reason(&url));
+        let (status, reason) = tokio::select! {
+            status = &mut status => match status {
+                Err(_) => (status, reason.await),
+                Ok(_) => (status, Ok(None)),
+            },
+            reason = &mut reason => (status.await, reason),
+        };
+        let status = status.map_err(|error| match reason {
+            Ok(Some(reason)) => Failure { is_waiting: true, ..Failure::new(reason) },
+            _ => error.into(),
+        });
+        (url.clone(), status)
     };
     join_all(urls.into_iter().map(fetch)).await.into_iter().collect()
 }
@@ -145,7 +159,7 @@ async fn endpoint(
         url: url.to_owned(),
         identity,
         lacks_leader: is_denied && has_leader == Some(0),
-        is_superseded: readings.as_ref().is_some_and(is_superseded),
+        is_fenced: readings.as_ref().is_some_and(is_fenced),
     }
 }
 

@@ -46,11 +46,13 @@ pub(crate) struct Failure {
     pub(crate) is_denied: bool,
     /// Whether the request has timed out, without an error of its connection.
     pub(crate) is_timeout: bool,
+    /// Whether the member runs, and the text is its reason for not being ready.
+    pub(crate) is_waiting: bool,
 }
 
 impl Failure {
     pub(crate) fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), is_denied: false, is_timeout: false }
+        Self { text: text.into(), is_denied: false, is_timeout: false, is_waiting: false }
     }
 }
 
@@ -63,7 +65,7 @@ pub(crate) struct Endpoint {
     pub(crate) lacks_leader: bool,
     /// Whether the metrics show a failover to another cluster. They are also read for this if the
     /// status has errors, because a member that is fenced does not serve the member list.
-    pub(crate) is_superseded: bool,
+    pub(crate) is_fenced: bool,
 }
 
 /// The metrics of a standby's lag, and of its `--standby-max-staleness`.
@@ -72,7 +74,7 @@ pub(crate) const MAX_STALENESS_METRIC: &str = "etcd_server_standby_max_staleness
 
 /// Whether these metrics show that the member has learned of a failover from its cluster to
 /// another.
-pub(crate) fn is_superseded(metrics: &Readings) -> bool {
+pub(crate) fn is_fenced(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
 }
 

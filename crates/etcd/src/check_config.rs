@@ -251,8 +251,7 @@ fn check_options(options: &Options) -> Vec<Problem> {
     {
         return vec![Problem::error(reason)];
     }
-    let launch_options =
-        LaunchOptions::default().with_extra_settings(options.extra_settings.clone());
+    let launch_options = LaunchOptions::default();
     let problem = |error: LaunchError| {
         let advice = Some(options.config.advice_for(&error));
         let unwritable = Unwritable::of(&error);

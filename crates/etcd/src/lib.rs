@@ -240,7 +240,6 @@ fn run(binary: &str, startup: Startup, mut options: Options) -> ExitCode {
         let _ = notice_tx.send(Event::Member(notice));
     };
     let launch_options = LaunchOptions::default()
-        .with_extra_settings(options.extra_settings)
         .with_debug_endpoints(options::debug_endpoints(&options.values).with_settings(settings_tx))
         .reporting_to_systemd(true);
     let purge = ImmediatePurge::enable();
@@ -294,8 +293,8 @@ fn prepare_process(
             return None;
         }
     };
-    let is_self_healing = options.config.self_heal && !options.extra_settings.self_heal_dry_run();
-    let may_restart = is_self_healing || options.extra_settings.standby();
+    let is_self_healing = options.config.self_heal && !options.config.extra.self_heal_dry_run();
+    let may_restart = is_self_healing || options.config.extra.standby();
     let restarter = if may_restart {
         Restarter::start(options, immediate_exit.clone()).map(Some)
     } else {

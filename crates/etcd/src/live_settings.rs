@@ -212,7 +212,7 @@ impl LiveSettings {
                 values.replace(assignment);
             }
         }
-        let (config, extra_settings, log_options) = options::convert(&values)?;
+        let (requested, log_options) = options::convert(&values)?;
         // A reload accepts what a start accepts, but a command can be corrected at once.
         if permissions.rights.is_some() {
             let known = options::likely_mistakes(&self.values);
@@ -221,14 +221,14 @@ impl LiveSettings {
                 return Err(mistake.into());
             }
         }
-        let config = self.member.preview(&config)?;
+        let config = self.member.preview(&requested)?;
         // This comes before any file is opened, so that an unauthorised client learns nothing about
         // files.
         if let Some(rights) = permissions.rights {
             changed.iter().try_for_each(|change| rights.check_change(change.name))?;
         }
         self.check_quota(&config, permissions)?;
-        self.member.reconfigure_with(&config, &extra_settings)?;
+        self.member.reconfigure_with(&config, &requested.extra)?;
         if let Some(restarter) = &self.restarter {
             restarter.record_values(values.clone());
         }

@@ -16,7 +16,7 @@ use daemon::log::{LogOptions, Output};
 use platform::default_host;
 use rpc::DebugEndpoints;
 use server::Config;
-use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, table};
+use settings::{Declaration, Destination, Given, Source, Values, table};
 
 pub(crate) use self::config::likely_mistakes;
 use crate::commandline::{self, UsageError};
@@ -39,9 +39,8 @@ pub(crate) type DirectoryId = (u64, u64);
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     pub(crate) config: Config,
-    pub(crate) extra_settings: ExtraSettings,
     pub(crate) log: LogOptions,
-    /// The values from which these three were made.
+    /// The values from which these two were made.
     pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
     pub(crate) config_file: Option<String>,
@@ -165,10 +164,10 @@ fn pinned_cluster_version(flags: &Values, environment: &[(String, String)]) -> O
 }
 
 /// Checks and converts the values of a running member.
-pub(crate) fn convert(values: &Values) -> Result<(Config, ExtraSettings, LogOptions), String> {
+pub(crate) fn convert(values: &Values) -> Result<(Config, LogOptions), String> {
     let config = config::read(values, &mut Vec::new())?;
     let log = logging::read(values)?;
-    Ok((config, ExtraSettings::from_values(values), log))
+    Ok((config, log))
 }
 
 /// A warning for each likely typo in a value of `--prefix-quotas`.
@@ -195,7 +194,6 @@ impl Options {
         self.diagnostics.extend(
             prefix_quota_warnings(values.text(&table::PREFIX_QUOTAS)).map(Diagnostic::Warning),
         );
-        self.extra_settings = ExtraSettings::from_values(values);
         self.uses_journal = logging::uses_journal(values);
         match logging::read(values) {
             Ok(log) => self.log = log,

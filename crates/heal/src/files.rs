@@ -46,7 +46,7 @@ pub enum Loss {
     Entries,
     /// It has started without data, and a peer has [seen it run](replica::identity).
     Identity,
-    /// The cluster has replaced it by a successor, whose data is no longer there.
+    /// The cluster has replaced it by a replacement, whose data is no longer there.
     Membership,
 }
 

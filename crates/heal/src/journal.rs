@@ -26,7 +26,7 @@ pub(crate) enum Stage {
     Lost,
     /// A peer has seen its ID run before its present data began. It never votes under that ID.
     Emptied,
-    /// The cluster has removed its ID: for a successor, or as [`JournalMeta::removed_in`] says.
+    /// The cluster has removed its ID: for a replacement, or as [`JournalMeta::removed_in`] says.
     Removed,
     /// It is isolated from members with a different history, and starts again when they are gone.
     Isolated,

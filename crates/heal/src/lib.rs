@@ -6,12 +6,12 @@
 //! confirms.
 //!
 //! A member that has lost its WAL, or that cannot get data from any peer, is *replaced*: it is
-//! removed, and a *successor* with a new ID joins as a learner. To Raft the old member has crashed
-//! permanently, so no quorum can count a vote or an entry that it has lost.
+//! removed, and a *replacement* with a new ID joins as a learner. To Raft the old member has
+//! crashed permanently, so no quorum can count a vote or an entry that it has lost.
 //!
 //! Two conditions guard a copy and a replacement. The other voters must have a quorum without the
-//! member, and their [`History`](audit::History) must contain all that the member holds. Otherwise the member keeps
-//! its data, runs if it can, and raises an alarm.
+//! member, and their [`History`](audit::History) must contain all that the member holds. Otherwise
+//! the member keeps its data, runs if it can, and raises an alarm.
 //!
 //! ```text
 //! Healthy --data loss--> Corrupted, Lost, Removed --both conditions hold--> Replacing
@@ -35,7 +35,7 @@
 //! | diverged | having a history that contradicts this member's |
 //! | term checksum | the checksum of a term's first request; it tells terms of one number apart |
 //! | unlisted peer | a process that dials a recovering member, and is in no member list |
-//! | reservation | the slot of a member that has removed itself, which is kept for its successor |
+//! | reservation | the slot of a member that has removed itself, which is kept for its replacement |
 
 mod blocker;
 mod copy;

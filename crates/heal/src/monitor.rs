@@ -111,7 +111,7 @@ impl<D: Disk> Monitor<D> {
         })
     }
 
-    /// Whether clients may be served. A successor must first have verified its data and got its
+    /// Whether clients may be served. A replacement must first have verified its data and got its
     /// predecessor's vote.
     pub fn may_serve(&self, cluster: &Cluster) -> bool {
         !self.journal.is_provisional_on_disk() && !awaits_promotion(cluster)

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use audit::{History, Reservation, Response, successor};
+use audit::{History, Reservation, Response, replacement};
 use bytes::Bytes;
 use cluster::lineage::succeeds;
 use cluster::{Cluster, Member, PeerRelease, Version};
@@ -558,7 +558,7 @@ impl<D: Disk> StartupRecovery<D> {
         if let Stage::Replacing { old, new } = self.journal.stage
             && listed_member.is_some_and(|member| member.id == new && !member.is_published())
         {
-            return self.start_successor(Reservation { old, new }, current_peer, round);
+            return self.start_as_replacement(Reservation { old, new }, current_peer, round);
         }
         if let Some(step) =
             listed_member.and_then(|member| self.plan_copy(member, current_peer, round))
@@ -583,8 +583,8 @@ impl<D: Disk> StartupRecovery<D> {
         })
     }
 
-    /// Gives up the member's files, and starts it as the successor that the cluster has added.
-    fn start_successor(
+    /// Gives up the member's files, and starts it as the replacement that the cluster has added.
+    fn start_as_replacement(
         &mut self,
         Reservation { old, new }: Reservation,
         current_peer: &CurrentPeer<'_>,
@@ -626,7 +626,7 @@ impl<D: Disk> StartupRecovery<D> {
             .map_err(|error| LearnerLimit::behind(error, round.cluster_version))
     }
 
-    /// The reservation that an up-to-date peer holds for this member's successor.
+    /// The reservation that an up-to-date peer holds for this member's replacement.
     fn reservation(&self, round: &Round) -> Option<Reservation> {
         let urls = self.local_urls();
         let mut current_peers = round.peer_responses.iter().filter(|(url, peer)| {
@@ -661,7 +661,7 @@ impl<D: Disk> StartupRecovery<D> {
         if !is_dialed_by_quorum {
             return Ok(Step::Wait(Blocker::NotCalled));
         }
-        let new = successor::id_after(old);
+        let new = replacement::id_after(old);
         let stage = Stage::Replacing { old: old.id, new };
         if self.journal.stage != stage {
             if round.elapsed < self.backoff() {
@@ -716,7 +716,7 @@ impl<D: Disk> StartupRecovery<D> {
         Ok(())
     }
 
-    /// Adds the successor as a learner, with the URLs of the old member.
+    /// Adds the replacement as a learner, with the URLs of the old member.
     fn propose_add_learner(&self, new: u64, current_peer: &CurrentPeer<'_>) -> Step {
         let peer_urls = self.local_urls();
         let member = Member { id: new, peer_urls, is_learner: true, ..Member::default() };
@@ -779,5 +779,5 @@ impl CurrentPeer<'_> {
 fn start_as(id: u64, journal: &Journal) -> Start {
     let mut cluster = Cluster::from_members(journal.cluster_id, journal.members.iter().cloned());
     cluster.set_ids(id, journal.cluster_id);
-    Start::Successor(cluster)
+    Start::Replacement(cluster)
 }

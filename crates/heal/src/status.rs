@@ -45,15 +45,16 @@ pub struct Repairs {
     pub databases: u64,
 }
 
-/// The replacement of a member by its successor.
+/// A member and its replacement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     /// The ID of the member that was removed.
     pub old_id: u64,
-    /// The ID of the successor.
+    /// The ID of the replacement.
     pub new_id: u64,
     /// The loss that has caused it.
     pub reason: String,
-    /// When the successor's data was verified, as the time since the Unix epoch; `None` until then.
+    /// When the replacement's data was verified, as the time since the Unix epoch; `None` until
+    /// then.
     pub verified_at: Option<Duration>,
 }

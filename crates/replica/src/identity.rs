@@ -41,7 +41,7 @@ pub(crate) const ANSWERS_NEEDED: u32 = 2;
 const PEERS_MAX: usize = 256;
 
 /// Whether a member may have voted or stored entries, which it does before it publishes its URLs.
-/// So this holds for every initial member once any member has served, and for a successor, which
+/// So this holds for every initial member once any member has served, and for a replacement, which
 /// starts as soon as it is added. A member that an operator has added has no name until it has run.
 ///
 /// Unlike [`has_seen_run`], this can hold for a member that has lost nothing. It is enough for
@@ -133,7 +133,7 @@ impl IdentityCheck {
             return None;
         }
         // Self-healing has just asked the others about this ID, and the cluster lacks a voter.
-        if matches!(start, Start::Successor(_)) {
+        if matches!(start, Start::Replacement(_)) {
             return None;
         }
         let Loaded { boot, cluster, beginning, .. } = loaded;
@@ -316,6 +316,12 @@ impl IdentityCheck {
         let has_quorum =
             cluster::is_majority(1 + voters.iter().filter(is_cleared).count(), voters.len());
         self.is_settled() && has_quorum && !awaits_callers
+    }
+
+    /// The peers whose lists have shown often enough that they have not seen the member run.
+    pub(crate) fn unaware_peers(&self) -> impl Iterator<Item = u64> {
+        let is_unaware = |peer: &Peer| matches!(peer.status, Status::Unaware(ANSWERS_NEEDED..));
+        self.peers.iter().filter(move |(_, peer)| is_unaware(peer)).map(|(id, _)| *id)
     }
 
     /// Whether all peers within reach have answered, and none stops the member.

@@ -95,8 +95,8 @@ impl ApplyNotifications {
         for requests in out.lease_requests.drain(..) {
             self.requests.push_back(Event::LeaseRequests(requests));
         }
-        if !out.successors.is_empty() {
-            self.requests.push_back(Event::ShortOfSpace(std::mem::take(&mut out.successors)));
+        if !out.transferees.is_empty() {
+            self.requests.push_back(Event::ShortOfSpace(std::mem::take(&mut out.transferees)));
         }
         if !out.proposals.is_empty() {
             let proposals =

@@ -260,7 +260,7 @@ impl Leases {
     }
 
     /// Follows the entries that are applied now, and counts the keep-alives that have arrived.
-    /// `is_transferring` says that a successor may be elected at any moment.
+    /// `is_transferring` says that a later leader may be elected at any moment.
     // DIFF(etcd): etcd cannot renew a lease once it has expired.
     pub(crate) fn advance(&mut self, applied: u64, is_transferring: bool, now: Duration) {
         if std::mem::take(&mut self.has_ticked) {

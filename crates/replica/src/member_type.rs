@@ -29,7 +29,7 @@ impl MemberType {
     }
 
     /// The type of the member that replaces `old`.
-    pub fn for_successor_of(old: &Member) -> Self {
+    pub fn for_replacement_of(old: &Member) -> Self {
         if old.is_learner { Self::from_id(old.id).unwrap_or(Self::Learner) } else { Self::Voter }
     }
 

@@ -16,8 +16,8 @@
 //! *stranger*, because it may have been added by an entry that this member lacks. A restored member
 //! does so only once its own cluster has failed to elect a leader, and the only voter never does.
 //!
-//! The [identity check](crate::identity) covers the time before a member's own first run. Neither
-//! needs a file.
+//! The [identity check](crate::identity) covers the time before a member's own first run, and
+//! hands over the peers that it has cleared. Neither needs a file.
 //!
 //! DIFF(etcd): etcd takes a missed member for one of the restored cluster.
 
@@ -91,7 +91,7 @@ impl MissedMembers {
         if has_unique_id && !known_bug!("restored-peer-taken-for-missed") {
             return None;
         }
-        // Only initial members and successors have a name before they have run.
+        // Only initial members and replacements have a name before they have run.
         let is_absent = |member: &&Member| {
             member.id != loaded.member_id
                 && member.is_started()
@@ -148,7 +148,7 @@ impl MissedMembers {
         out: &mut Vec<Effect>,
     ) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        let is_own_query = std::mem::take(&mut peer.is_queried);
+        peer.is_queried = false;
         let local_id = self.ids.node_id;
         let member_list = member_list.filter(|list| list.id() == self.ids.cluster_id);
         let answer = match (member_list, peer.answer) {
@@ -160,13 +160,7 @@ impl MissedMembers {
             (Some(_), _) => Answer::Restored(1),
         };
         if answer == Answer::Restored(ANSWERS_NEEDED) {
-            self.peers.remove(&from);
-            return;
-        }
-        // The identity check logs the results of its queries itself.
-        if !is_own_query && !matches!(answer, Answer::Restored(_)) {
-            peer.answer = None;
-            return;
+            return self.clear(from);
         }
         if peer.answer.replace(answer) == Some(answer) {
             return;
@@ -180,6 +174,11 @@ impl MissedMembers {
             ))),
             Answer::Restored(_) => None,
         });
+    }
+
+    /// Admits a peer that has not run with this member.
+    pub(crate) fn clear(&mut self, id: u64) {
+        self.peers.remove(&id);
     }
 
     /// Takes what is appended to the log. An entry counts before it is committed, because only a

@@ -292,16 +292,15 @@ impl Replica {
             Event::MembersQueried { peer, member_list } => {
                 if let Some(check) = &mut self.identity {
                     check.record_answer(peer, member_list.as_deref(), out);
-                }
-                if let Some(check) = &mut self.missed {
+                } else if let Some(check) = &mut self.missed {
                     check.record_answer(peer, member_list.as_deref(), out);
                 }
             }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::DatabaseSize(bytes) => self.receivers.set_database_bytes(bytes),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
-            Event::ShortOfSpace(successors) => {
-                let reason = self.detect_low_space(successors);
+            Event::ShortOfSpace(transferees) => {
+                let reason = self.detect_low_space(transferees);
                 self.transfer_leadership(&mut [reason], out);
             }
             Event::MayLead(may_lead) => self.placement.is_distrusted = !may_lead,

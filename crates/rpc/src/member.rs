@@ -9,7 +9,6 @@ pub(crate) mod inbox;
 pub(crate) mod link;
 #[cfg(test)]
 mod loom_tests;
-pub(crate) mod outvoted;
 pub(crate) mod peer_releases;
 pub(crate) mod pool;
 pub(crate) mod port;

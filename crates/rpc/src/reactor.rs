@@ -149,8 +149,8 @@ impl EventLoop {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.reactor.start_iteration(Instant::now());
         self.reactor.is_inline = self.inbox.reactor.is_inline();
-        if self.reactor.update_fenced() {
-            self.end_calls_after_fencing();
+        if self.reactor.update_restriction() {
+            self.end_denied_calls();
         }
         let paused_keep_alives = std::mem::take(&mut self.reactor.pending.paused_keep_alives);
         self.take_messages(cx);
@@ -179,10 +179,10 @@ impl EventLoop {
         if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Ends the open calls of a fenced member before the iteration can respond to one, or submit a
-    /// write that was waiting for a leader.
+    /// Ends the open calls that the gate denies, before the iteration can respond to one, or submit
+    /// a write that was waiting for a leader.
     #[cold]
-    fn end_calls_after_fencing(&mut self) {
+    fn end_denied_calls(&mut self) {
         self.end_failed_calls();
         self.internal_calls.tick(&mut self.reactor);
         self.for_each_connection(Connection::tick);

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use api::etcdserverpb::ResponseHeader;
 use api::service::{Kind, Rpc};
-use api::{Error, Status};
+use api::{Code, Error, Status};
+use gate::{Decision, Denial, Need};
 use grpc::server::{Head, deadline_error, deadline_grace};
 use load::Load;
 use pending::Pending;
@@ -16,13 +17,10 @@ pub(crate) use pending::{
     Attachment, CONSENSUS_QUEUE_FULL, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal,
     PendingRead, QuotaHold, ReadBatch, ReadOp,
 };
-use standby::{Denial, Requirement};
 use tokio::time::Instant;
 
 use crate::call::CallInfo;
 use crate::call::users::Users;
-use crate::member::outvoted;
-use crate::member::standby::{denied, reads_outdated};
 use crate::message::Frame;
 use crate::observe::Observer;
 use crate::task::Tasks;
@@ -46,10 +44,9 @@ pub(crate) struct ReactorState {
     has_cluster_version: bool,
     /// Whether an alarm was raised when the iteration started.
     pub(crate) has_alarm: bool,
-    /// Whether the member was fenced when the iteration started: it was
-    /// [superseded](crate::State::is_superseded) or
-    /// [withholds](crate::State::withholds_data) its data.
-    is_fenced: bool,
+    /// Whether the member was [fenced](crate::State::is_fenced) or
+    /// [withheld](crate::State::withholds_data) its data when the iteration started.
+    is_restricted: bool,
     /// Whether the reactor is shutting down.
     pub(crate) is_draining: bool,
     /// Whether another thread runs this iteration inline. It must not wait for the database's file,
@@ -74,7 +71,7 @@ impl ReactorState {
             origin: now,
             has_cluster_version: false,
             has_alarm: false,
-            is_fenced: false,
+            is_restricted: false,
             is_draining: false,
             is_inline: false,
             frame: Frame::default(),
@@ -96,19 +93,19 @@ impl ReactorState {
         self.observer.start_iteration(now);
     }
 
-    /// Records whether the member is fenced. Returns whether that is new, so that open calls must
-    /// end.
+    /// Records whether the member is restricted. Returns whether that is new, so that open calls
+    /// must end.
     #[inline]
-    pub(crate) fn update_fenced(&mut self) -> bool {
-        let is_fenced = self.link.state.is_superseded() || self.link.state.withholds_data();
-        let was_fenced = std::mem::replace(&mut self.is_fenced, is_fenced);
-        self.is_fenced && !was_fenced
+    pub(crate) fn update_restriction(&mut self) -> bool {
+        let is_restricted = self.link.state.is_fenced() || self.link.state.withholds_data();
+        let was_restricted = std::mem::replace(&mut self.is_restricted, is_restricted);
+        is_restricted && !was_restricted
     }
 
-    /// Whether calls must pass the [request filter](crate::State::gate).
+    /// Whether the [gate](crate::State::gate) may do anything but serve.
     #[inline]
     pub(crate) fn has_gate(&self) -> bool {
-        self.is_fenced || self.link.state.standby().is_some()
+        self.is_restricted || self.link.state.standby().is_some()
     }
 
     /// Applies changed settings.
@@ -130,10 +127,9 @@ impl ReactorState {
             if !self.has_cluster_version {
                 // An empty standby has opened its ports early. This error would end a watch that
                 // reconnects, and the gate's does not.
-                let is_starting =
-                    self.link.state.standby().is_some_and(|standby| !standby.has_started());
+                let gate = self.link.state.gate();
                 let is_gated =
-                    is_starting && Requirement::of(head.rpc, false) != Requirement::Nothing;
+                    !gate.has_started && gate.decide(Need::of(head.rpc, false)) != Decision::Serve;
                 return if is_gated { Ok(()) } else { Err(Error::NotCapable) };
             }
         }
@@ -155,23 +151,16 @@ impl ReactorState {
         self.link.state.is_stalled() && rpc != Rpc::LeaseKeepAlive
     }
 
-    /// Why an open call must end now: its deadline has passed, the member is fenced, or its stream
+    /// Why an open call must end now: its deadline has passed, the gate denies it, or its stream
     /// requires a leader and the leader is lost or this member has stalled.
     pub(crate) fn termination_status(&self, call: &CallInfo) -> Option<Status> {
         if call.is_expired(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
         }
-        if self.is_fenced {
-            let state = &self.link.state;
-            if state.is_superseded()
-                && Requirement::of(call.rpc, false) != Requirement::Nothing
-                && !reads_outdated(call)
-            {
-                return Some(denied(Denial::Superseded));
-            }
-            if let Err(status) = outvoted::check(state, call.rpc) {
-                return Some(status);
-            }
+        if self.is_restricted
+            && let Some(denial) = self.link.state.gate().denials(need_of(call, false)).next()
+        {
+            return Some(denied(denial));
         }
         let needs_leader = call.requires_leader && !call.is_unary();
         let is_lost = needs_leader
@@ -185,4 +174,15 @@ impl ReactorState {
         self.observer.submit();
         self.pending.submit(&self.link, self.now, &mut self.observer);
     }
+}
+
+/// What a call needs of the gate.
+pub(crate) fn need_of(call: &CallInfo, is_serializable: bool) -> Need {
+    let need = Need::of(call.rpc, is_serializable);
+    if call.accepts_outdated { need.accepting_outdated_data(call.rpc) } else { need }
+}
+
+/// The status of a call that the gate has denied.
+pub(crate) fn denied(denial: Denial) -> Status {
+    Status::new(Code::Unavailable, denial.to_string())
 }

@@ -12,7 +12,8 @@ pub(crate) mod cluster;
 mod concurrency;
 pub(crate) mod downgrade;
 pub(crate) mod election;
-pub(crate) mod health;
+pub(crate) mod gate;
+mod health;
 #[cfg(feature = "interop")]
 pub(crate) mod interop;
 pub(crate) mod keep_alive;
@@ -26,7 +27,6 @@ pub(crate) mod range_stream;
 pub(crate) mod read_limits;
 pub(crate) mod reflection;
 mod spawn;
-mod standby;
 mod submit;
 pub(crate) mod txn;
 pub(crate) mod watch;
@@ -60,7 +60,7 @@ pub(crate) fn dispatch(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    if standby::must_catch_up(reactor, call, request)? {
+    if gate::must_catch_up(reactor, call, request)? {
         return submit::read_request(reactor, call, request, ReadOp::Retry);
     }
     if reactor.users.may_apply_to(call.credentials)

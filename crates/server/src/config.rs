@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use apply::{AutoCompaction, DefragRatio};
 use cluster::{TimeLimits, Url};
-use settings::{Values, table};
+use settings::{ExtraSettings, Values, table};
 
 pub use self::access_log::AccessLogFile;
 pub use self::discovery::{Discovery, DiscoveryLogin, DiscoveryService};
@@ -40,7 +40,7 @@ const REQUEST_BYTES_MAX: usize = 500 << 20;
 /// The configuration of a member. [`Default`] has etcd's defaults.
 ///
 /// It may gain fields, so end a literal with `..Config::default()`. Further settings are in
-/// [`ExtraSettings`](settings::ExtraSettings).
+/// [`ExtraSettings`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Human-readable name, unique in the cluster.
@@ -196,6 +196,9 @@ pub struct Config {
     pub front_door_threads: usize,
     /// The commit that the binary was built from, for the log.
     pub git_sha: String,
+    /// The newer settings. Programs give them through [`LaunchOptions::with_extra_settings`].
+    #[doc(hidden)]
+    pub extra: ExtraSettings,
 }
 
 impl Default for Config {

@@ -1,7 +1,7 @@
 //! `--self-heal`: performs the network and disk I/O for the decisions of [`heal`].
 //!
-//! Startup recovery ([`recovery`]) runs before the member starts, and [`monitor`] with each audit. A
-//! member that detects corruption cannot shut down gracefully, because that would write to the
+//! Startup recovery ([`recovery`]) runs before the member starts, and [`monitor`] with each audit.
+//! A member that detects corruption cannot shut down gracefully, because that would write to the
 //! corrupted database. It records the corruption and exits ([`CorruptionExit`]), and the next
 //! startup repairs or replaces it. In a dry run only the monitor runs.
 
@@ -21,14 +21,13 @@ use datadir::DataDir;
 use datadir::boot::{ForceFlag, Start};
 use heal::{HealFiles, Loss, is_data_loss};
 use platform::OsDisk;
-use settings::ExtraSettings;
 use tracing::{error, warn};
-use transport::Tls;
 
+use crate::config::security::Security;
 use crate::shared::fatal::{exit_with_panic, fatal};
 use crate::shared::heal_record::HealRecord;
+use crate::shared::start_report::StartReport;
 use crate::start::failure::StartFailure;
-use crate::start::systemd_report::StartReport;
 use crate::{Config, LaunchError};
 
 /// The panic payload with which a member exits when it detects corruption under
@@ -42,8 +41,7 @@ pub struct RestartToHeal;
 /// `start` is that data is lost.
 pub(crate) fn launch<T>(
     config: &Config,
-    extra_settings: &ExtraSettings,
-    tls: &Tls,
+    security: &Security,
     report: &StartReport,
     force_flag: ForceFlag,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, StartFailure>,
@@ -51,8 +49,7 @@ pub(crate) fn launch<T>(
     let files = HealFiles(config.files());
     let to_launch_error = |err| disk_error(&files.0, err);
     loop {
-        let start_mode =
-            recovery::admit(config, extra_settings, tls, &files.0, report, force_flag)?;
+        let start_mode = recovery::admit(config, security, &files.0, report, force_flag)?;
         let record = HealRecord::new(files.history().map_err(to_launch_error)?, false);
         let result = start(&start_mode, Some(Arc::new(record)));
         match &result {

@@ -7,8 +7,11 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ::standby::takeover::Plan;
+use daemon::systemd::Manager;
 use datadir::StateFile;
 use datadir::boot::{ForceFlag, Start};
+use datadir::origin::Origin;
+use gate::Wait;
 use platform::{OsClock, Resources};
 use rpc::{Limits, ReactorMessage, State};
 use tracing::info;
@@ -25,10 +28,10 @@ use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::spawn::outside_runtime;
+use crate::shared::start_report::StartReport;
 use crate::standby::SharedDetector;
 use crate::start::failure::StartFailure;
 use crate::start::restore::{DataCheck, restore};
-use crate::start::systemd_report::StartReport;
 use crate::start::{announce, force_flag};
 use crate::storage::free_space;
 use crate::threads::access_log::AccessLogWriter;
@@ -116,34 +119,30 @@ impl Member {
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
     ) -> Result<Self, StartFailure> {
-        let version_pin =
-            VersionPin::read(&options.extra_settings).map_err(LaunchError::Unsupported)?;
-        let mut config = config.clone().with_defaults();
+        let mut config = options.complete(config);
+        let version_pin = VersionPin::read(&config.extra).map_err(LaunchError::Unsupported)?;
         // Read once, because the host's limits can change and all components must agree on them.
         let resources = Resources::read();
         config.front_door_threads = options::client_io_threads(&config, resources);
-        config.self_heal &= !options.extra_settings.self_heal_dry_run();
+        config.self_heal &= !config.extra.self_heal_dry_run();
         if config.name == cluster::SHADOW_NAME {
             // DIFF(etcd): etcd gives no member name a special meaning. A member without client URLs
             // is neither discovered by clients nor promoted automatically. The flag cannot express
             // that, since an empty value means the default.
             config.advertise_client_urls.clear();
         }
-        config.check_join(&options.extra_settings)?;
-        let apply_settings = options::apply_settings(&config, &options.extra_settings)?;
-        Config::check_standby(&options.extra_settings)?;
+        config.check_join()?;
+        let apply_settings = options::apply_settings(&config)?;
+        config.check_standby()?;
         // DIFF(etcd): etcd starts without data there.
         config.check_nesting()?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let startup_pipes = StartupPipes::find(&config);
         let security = Security::load(&config)?;
-        let start_report = match options.reports_to_systemd {
-            // Self-healing re-executes the binary in the same process.
-            true => StartReport::start(&config, config.self_heal)?,
-            false => StartReport::default(),
-        };
-        if options.extra_settings.standby() {
+        let manager = options.reports_to_systemd.then(Manager::find).flatten();
+        let start_report = StartReport::start(&config, manager)?;
+        if config.extra.standby() {
             // A missing key must fail startup before a failover moves any file.
             options::auth_settings(&config)?;
         }
@@ -175,15 +174,10 @@ impl Member {
             |start_mode: &Start, heal_record| Self::assemble(&context, start_mode, heal_record);
         let config = &context.config;
         match config.self_heal {
-            true => heal::launch(
-                config,
-                &options.extra_settings,
-                &context.security.peers,
-                &context.start_report,
-                force_flag,
-                assemble,
-            ),
-            false if options.extra_settings.self_heal_dry_run() => {
+            true => {
+                heal::launch(config, &context.security, &context.start_report, force_flag, assemble)
+            }
+            false if config.extra.self_heal_dry_run() => {
                 heal::launch_dry_run(config, force_flag, assemble)
             }
             false => assemble(&force_flag.start(), None),
@@ -208,12 +202,12 @@ impl Member {
         } = *context;
         match context.is_initialized {
             true => report.working("reading the data directory"),
-            false => report.waiting("looking for the other members"),
+            false => report.waiting(Wait::Quorum, "looking for the other members"),
         }
         let clock = OsClock::new();
         let auth = options::auth_settings(config)?;
         announce::tokens(config);
-        let ports = Ports::bind(config)?;
+        let ports = Ports::bind(config, security, report)?;
         let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
         announce::configuration(config, resources, context.is_initialized);
         announce::host(config, resources);
@@ -224,7 +218,7 @@ impl Member {
         let open = || Disks::open(context, clock, start_mode, port);
         let (disks, mut loaded) = force_flag::answer_while(is_forced, config, tls, port, open)?;
         let failover_detector =
-            SharedDetector::new(config, options.extra_settings.standby(), loaded.cluster.id());
+            SharedDetector::new(config, config.extra.standby(), loaded.cluster.id());
         let standby = context.prepare_standby(&mut loaded, &failover_detector);
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
@@ -235,15 +229,8 @@ impl Member {
         state.debug_endpoints = options.debug_endpoints.clone();
         state.range_memory = options::range_memory(resources);
         let notices = context.notices.clone();
-        let (shared, events, inputs) = Shared::new(
-            config,
-            &options.extra_settings,
-            resources,
-            clock,
-            state,
-            notices,
-            heal_record,
-        );
+        let (shared, events, inputs) =
+            Shared::new(config, resources, clock, state, notices, heal_record);
         version_pin.register_metric(&shared.metrics);
         free_space::register_metric(config, &shared.metrics);
         let access_log =
@@ -259,6 +246,10 @@ impl Member {
             heal_record.start_at(&restored.applier, &restored.replica);
         }
 
+        // A restore removes the client URLs, which the member publishes again once it has a leader.
+        let local = restored.applier.cluster().member(shared.state.member_id);
+        let is_restored = restored.origin.is_some_and(|origin| origin != Origin::EMPTY)
+            && !local.is_some_and(cluster::Member::is_published);
         let components = Components { restored, disks, events, inputs, reporters };
         let features = Features { start_mode, standby, failover_detector };
         let threads =
@@ -275,7 +266,6 @@ impl Member {
         let Shared { state, apply, inboxes, metrics, .. } = shared;
         let reconfigurer = Reconfigurer {
             config: config.clone(),
-            extra_settings: options.extra_settings.clone(),
             security: security.clone(),
             resources,
             pipes: context.startup_pipes.clone(),
@@ -284,7 +274,7 @@ impl Member {
             metrics,
             access_log: threads.reporters.access_log_queue(),
         };
-        report.running(&state);
+        report.running(&state, is_restored);
         let start_report = report.clone();
         Ok(Self { reconfigurer, client_addresses, state, acceptors, threads, start_report })
     }
@@ -323,8 +313,8 @@ impl Member {
 
     /// Makes [`Member::stop`] close the connections of clients without waiting for them.
     pub(crate) fn skip_drain(&self) {
-        let Reconfigurer { config, extra_settings, resources, inboxes, .. } = &self.reconfigurer;
-        let limits = options::client_limits(config, extra_settings, *resources);
+        let Reconfigurer { config, resources, inboxes, .. } = &self.reconfigurer;
+        let limits = options::client_limits(config, *resources);
         let limits = Arc::new(Limits { drain_timeout: Duration::ZERO, ..limits });
         for inbox in inboxes.iter() {
             inbox.push(ReactorMessage::Limits(Arc::clone(&limits)));

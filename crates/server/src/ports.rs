@@ -3,6 +3,7 @@
 mod client_ports;
 pub(crate) mod connection_limit;
 pub(crate) mod listener;
+pub(crate) mod lobby;
 pub(crate) mod peer_port;
 pub(crate) mod probe_port;
 
@@ -14,11 +15,13 @@ use transport::Transport;
 use self::client_ports::ClientPorts;
 use self::connection_limit::{ConnectionLimits, FdBudget};
 use self::listener::Stopper;
+use self::lobby::{Host, Lobby};
 use self::peer_port::PeerPort;
 use crate::config::security::Security;
 use crate::shared::Shared;
 use crate::shared::readiness::Readiness;
 use crate::shared::spawn::join;
+use crate::shared::start_report::StartReport;
 use crate::{Config, LaunchError};
 
 /// The ports, which are bound and not served yet.
@@ -26,15 +29,22 @@ pub(crate) struct Ports {
     peers: PeerPort,
     clients: ClientPorts,
     limits: ConnectionLimits,
+    lobby: Lobby,
 }
 
 impl Ports {
-    pub(crate) fn bind(config: &Config) -> Result<Self, LaunchError> {
-        Ok(Self {
-            peers: PeerPort::bind(config)?,
-            clients: ClientPorts::bind(config)?,
-            limits: ConnectionLimits::from_fd_limit(config)?,
-        })
+    pub(crate) fn bind(
+        config: &Config,
+        security: &Security,
+        report: &StartReport,
+    ) -> Result<Self, LaunchError> {
+        let peers = PeerPort::bind(config)?;
+        let clients = ClientPorts::bind(config)?;
+        let limits = ConnectionLimits::from_fd_limit(config)?;
+        let host =
+            Host { tls: security.clients.clone(), report: report.clone(), holds_clients: true };
+        let lobby = Lobby::open(Arc::clone(&clients.clients), limits.clients.clone(), host)?;
+        Ok(Self { peers, clients, limits, lobby })
     }
 
     /// The peer port, for a member that must answer its peers before it starts.
@@ -59,16 +69,30 @@ impl Ports {
         security: &Security,
         transport: &Arc<Transport>,
     ) -> Result<Acceptors, LaunchError> {
-        let Self { peers, clients, limits } = self;
+        let Self { peers, clients, limits, lobby } = self;
         let stopper = Stopper::new().map_err(LaunchError::resources)?;
         let readiness = Arc::clone(&shared.readiness);
         let mut threads = vec![peers.start(transport, limits.peers.clone(), &stopper)?];
-        threads.extend(clients.start(shared, security, &limits, &stopper).inspect_err(|_| {
-            stopper.stop();
-            readiness.cancel();
-        })?);
+        threads.extend(clients.start(shared, security, &limits, &stopper, lobby).inspect_err(
+            |_| {
+                stopper.stop();
+                readiness.cancel();
+            },
+        )?);
         Ok(Acceptors { readiness, stopper, threads })
     }
+}
+
+/// Binds the client ports only to say why the member waits. Clients are not held, because the ports
+/// are bound again when it starts.
+pub(crate) fn open_lobby(
+    config: &Config,
+    security: &Security,
+    report: &StartReport,
+) -> Result<Lobby, LaunchError> {
+    let host = Host { tls: security.clients.clone(), report: report.clone(), holds_clients: false };
+    let limit = ConnectionLimits::from_fd_limit(config)?.clients;
+    Lobby::open(client_ports::bind_clients(config)?, limit, host)
 }
 
 /// The running acceptors.

@@ -11,6 +11,7 @@ pub(crate) mod notices;
 pub(crate) mod queues;
 pub(crate) mod readiness;
 pub(crate) mod spawn;
+pub(crate) mod start_report;
 pub(crate) mod sync;
 
 use std::sync::Arc;
@@ -20,7 +21,6 @@ use metrics::{LogCollector, Metrics};
 use platform::{OsClock, Resources};
 use replica::Event;
 use rpc::{Inbox, SharedTask, State};
-use settings::ExtraSettings;
 
 use self::applied_index::AppliedIndex;
 use self::heal_record::HealRecord;
@@ -33,7 +33,6 @@ use crate::{Config, ETCD_VERSION, GO_VERSION};
 pub(crate) struct Shared<'a> {
     pub(crate) config: &'a Config,
     /// The extra settings at startup.
-    pub(crate) extra_settings: &'a ExtraSettings,
     /// The host's resource limits at startup.
     pub(crate) resources: Resources,
     pub(crate) clock: OsClock,
@@ -61,7 +60,6 @@ impl<'a> Shared<'a> {
     /// queues exist before any thread does, because the other threads send to them.
     pub(crate) fn new(
         config: &'a Config,
-        extra_settings: &'a ExtraSettings,
         resources: Resources,
         clock: OsClock,
         state: State,
@@ -73,13 +71,12 @@ impl<'a> Shared<'a> {
         let reactors = 0..config.front_door_threads;
         let shared = Self {
             config,
-            extra_settings,
             resources,
             clock,
             metrics: Arc::new(new_metrics(config, state.member_id)),
             state: Arc::new(state),
             notices,
-            readiness: Arc::new(Readiness::new(config.self_heal, extra_settings.standby())),
+            readiness: Arc::new(Readiness::new(config.self_heal, config.extra.standby())),
             self_heal,
             consensus,
             consensus_task: SharedTask::default(),

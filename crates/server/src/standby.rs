@@ -19,7 +19,6 @@ use cluster::{Contact, TimeLimits};
 use datadir::survey::Refusal;
 use platform::{Clock, OsClock, OsDisk, uptime};
 use rpc::{Standby, StandbyCall, State};
-use settings::ExtraSettings;
 use standby::takeover::Plan;
 use standby::{DetectorLimits, Lag, StandbyFiles};
 use tokio::runtime::Handle;
@@ -29,8 +28,8 @@ use tracing::info;
 pub(crate) use self::failover_detector::SharedDetector;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
+use crate::shared::start_report::StartReport;
 use crate::start::failure::StartFailure;
-use crate::start::systemd_report::StartReport;
 use crate::storage::disk_guard::DiskGuard;
 use crate::{Config, LaunchError};
 
@@ -111,7 +110,6 @@ pub(crate) struct Tasks {
 impl Tasks {
     pub(crate) fn new(
         config: &Config,
-        extra_settings: &ExtraSettings,
         cluster_id: u64,
         failover: Option<Plan>,
         failover_detector: Arc<SharedDetector>,
@@ -120,7 +118,7 @@ impl Tasks {
         let limits = config.timeouts();
         let data_age = files.age(OsClock::new().unix_time(), uptime());
         let lag = Lag::new(
-            extra_settings.standby_max_staleness(),
+            config.extra.standby_max_staleness(),
             DetectorLimits::new(limits).silence,
             data_age,
         );

@@ -12,4 +12,3 @@ pub(crate) mod old_peers;
 pub(crate) mod peer_access;
 pub(crate) mod resolve;
 pub(crate) mod restore;
-pub(crate) mod systemd_report;

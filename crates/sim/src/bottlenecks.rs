@@ -185,7 +185,7 @@ impl World {
                 (0, LEADER_KEPT)
             }
         };
-        // The successor may pass the leadership on to a higher priority. If it passed it back, the
+        // The transferee may pass the leadership on to a higher priority. If it passed it back, the
         // former leader would have to give way again, and that counts.
         let transfers = self.observer.priority_transfers - earlier_transfers;
         let elections = (self.highest_term() - term).saturating_sub(transfers);

@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::key_value::KeyValueRef;
 use apply::Outcome;
 use bytes::Bytes;
+use gate::Decision;
 use mvcc::RangeArgs;
 use replica::Event;
 use replica::admission::KeyScope;
 use replica::relay::Request;
-use standby::FilterDecision;
 
 use self::bulk::{BULK_CLIENT, PendingProbes};
 pub use self::request::KINDS;
@@ -331,12 +331,12 @@ impl World {
 
     fn send_request(&mut self, node: usize, id: u64, caller: &str, op: &Op) {
         match self.check_gate(node, op.need()) {
-            FilterDecision::Now => self.handle_request(node, id, caller, op),
-            FilterDecision::AfterRead => {
+            Decision::Serve => self.handle_request(node, id, caller, op),
+            Decision::AfterRead => {
                 self.clients.awaiting_read_index.insert(id);
                 self.send_event(node, Event::Read { id });
             }
-            FilterDecision::Denied(_) => self.fail(node, id),
+            Decision::Deny(_) => self.fail(node, id),
         }
     }
 

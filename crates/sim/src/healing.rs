@@ -225,7 +225,7 @@ impl World {
     fn start_with_monitor(&mut self, node: usize, start: &Start) -> io::Result<()> {
         let host = &mut self.nodes[node];
         host.healing.task = None;
-        if let Start::Successor(cluster) = start {
+        if let Start::Replacement(cluster) = start {
             host.identity.metadata.node_id = cluster.local_id();
             host.identity.initial_members.clear();
         }
@@ -266,7 +266,8 @@ impl World {
                 let reports_replacement = |other: &Node| {
                     let remote = other.process.as_ref().map(|process| process.applier.cluster());
                     other.peer_report().is_some_and(|report| report.keeps_place_of(local))
-                        || remote.is_some_and(|remote| audit::successor::is_replaced(local, remote))
+                        || remote
+                            .is_some_and(|remote| audit::replacement::is_replaced(local, remote))
                 };
                 self.reachable(node)
                     .into_iter()
@@ -352,7 +353,7 @@ impl World {
         match step {
             Step::Start(start) => {
                 self.nodes[node].healing.busy_until = self.now;
-                if matches!(start, Start::Successor(_)) {
+                if matches!(start, Start::Replacement(_)) {
                     self.count_event("replacement member started");
                     self.mark_wal_lost(node);
                 }

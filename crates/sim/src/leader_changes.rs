@@ -108,7 +108,7 @@ fn wait_for_all(world: &mut World) -> Result<usize, String> {
     world.leader().ok_or_else(|| "there is no leader".to_owned())
 }
 
-/// Transfers the leadership, or crashes the leader and restarts it once it has a successor.
+/// Transfers the leadership, or crashes the leader and restarts it once it has a later leader.
 fn replace_leader(world: &mut World, crash_rate: u64) -> Result<(), String> {
     let leader = wait_for_all(world)?;
     if world.rng.chance(crash_rate) {

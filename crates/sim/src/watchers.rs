@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use api::key_value::KeyValueRef;
 use api::service::Rpc;
 use bytes::Bytes;
+use gate::{Decision, Need};
 use mvcc::watch::{Command, Commands, Create, Kind, Options, Outbox, Response, Stats, Unsent};
 use mvcc::{Event, EventKind};
-use standby::{FilterDecision, Requirement};
 
 use crate::observer::Change;
 use crate::plan::{MS, Plan};
@@ -216,7 +216,7 @@ impl World {
             self.watchers.maybe_reset_start_revision(number, min_revision);
         }
         let node = *self.watchers.rng.pick(&running);
-        if self.check_gate(node, Requirement::of(Rpc::Watch, false)) != FilterDecision::Now {
+        if self.check_gate(node, Need::of(Rpc::Watch, false)) != Decision::Serve {
             return;
         }
         // Other watchers count as those of root.

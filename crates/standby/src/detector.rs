@@ -200,7 +200,7 @@ impl FailoverDetector {
     /// its writes would be lost. In the successor's site, clients may have its address at any time.
     /// Other voters go on while the failover can still be abandoned.
     #[must_use]
-    pub fn is_superseded(&self, local_cluster: &Cluster) -> bool {
+    pub fn is_fenced(&self, local_cluster: &Cluster) -> bool {
         let is_of_local_site = |successor: &Successor| {
             let is_staying =
                 |url| self.announcement.staying_urls().any(|staying_url| staying_url == url);
@@ -447,7 +447,7 @@ impl FailoverDetector {
 
         // For a member that is not fenced, it is enough that an operator has removed those that
         // have left.
-        let is_unfenced = !self.is_superseded(local_cluster);
+        let is_unfenced = !self.is_fenced(local_cluster);
         let is_obsolete = |stored: &Successor| {
             undone_id.is_some() || (is_unfenced && !stored.has_member_of(local_cluster))
         };

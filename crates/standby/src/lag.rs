@@ -119,7 +119,8 @@ impl Lag {
     }
 
     /// Whether the standby may forward an RPC to the leader without a linearizable read before it.
-    pub(crate) fn is_recently_confirmed(&self, now: Duration) -> bool {
+    #[must_use]
+    pub fn is_recently_confirmed(&self, now: Duration) -> bool {
         self.is_confirmed_within(self.bound.min(PERMISSIONS_AGE_MAX), now)
             && !self.is_partitioned(now)
     }

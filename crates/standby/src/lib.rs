@@ -4,15 +4,13 @@
 //! A standby is a learner started with `--standby`. The Raft log does not record that, so the
 //! voters may run etcd. [`Lag`] measures replication lag. [`switchover`] is the planned switchover
 //! of a healthy cluster to the standbys, and [`takeover`] is the failover, which forms a new
-//! cluster from them. Each member detects a failover with its [`FailoverDetector`], and the
-//! [`RequestFilter`] decides which RPCs it serves.
+//! cluster from them. Each member detects a failover with its [`FailoverDetector`].
 
 mod announcement;
 mod cluster_status;
 mod concern;
 mod detector;
 mod files;
-mod filter;
 mod lag;
 pub mod lost;
 mod member_list;
@@ -29,7 +27,6 @@ pub use cluster_status::{ClusterStatus, ProbeResponse};
 pub use concern::Concern;
 pub use detector::{DetectorLimits, FailoverDetector, MembersRequest, MembersResponse};
 pub use files::{Error, StandbyFiles};
-pub use filter::{Denial, FilterDecision, RequestFilter, Requirement, reads_outdated_data};
 pub use lag::Lag;
 pub use member_list::{Listing, MemberEntry};
 pub use rejection::FailoverRejection;

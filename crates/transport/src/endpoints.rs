@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use api::http::PeerEndpoint;
 use api::leasepb::LeaseInternalRequest;
 use bytes::Bytes;
 use http::header::HeaderValue;
@@ -12,10 +13,7 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::event::{
-    AWAITS_REDUNDANCY_HEADER, Caller, DATA_HEADER, HashKv, LOST_DATA_HEADER, LeaseRefusal,
-    MAX_LEARNERS_HEADER, Request, STANDBY_HEADER, SUCCESSOR_HEADER,
-};
+use crate::event::{Caller, HashKv, LOST_DATA_HEADER, LeaseRefusal, Request};
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::incoming::{BodyError, read_body};
 use crate::keep_alive_batch::{self, KEEP_ALIVES_PER_REQUEST_MAX, LeaseIds};
@@ -61,24 +59,25 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
         Ok(versions) => versions,
         Err(response) => return *response,
     };
-    let mut response = json(format!(
+    let response = json(format!(
         "{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
         shared.config.version,
         versions.cluster.as_deref().unwrap_or("not_decided"),
         versions.storage.as_deref().unwrap_or("unknown"),
     ));
-    // DIFF(etcd): etcd has none of these headers.
-    if let Some(max) = shared.owner.max_learners() {
-        response.headers_mut().insert(MAX_LEARNERS_HEADER, max.into());
-    }
-    if let Some(value) = shared.owner.standby().and_then(|text| text.try_into().ok()) {
-        response.headers_mut().insert(STANDBY_HEADER, value);
-    }
-    if let Some(standing) = shared.owner.data_standing() {
-        response.headers_mut().insert(DATA_HEADER, HeaderValue::from_static(standing));
-    }
-    if shared.owner.awaits_redundancy() {
-        response.headers_mut().insert(AWAITS_REDUNDANCY_HEADER, HeaderValue::from_static("true"));
+    with_own_headers(shared, PeerEndpoint::Version, response)
+}
+
+// DIFF(etcd): etcd has none of these headers.
+fn with_own_headers(
+    shared: &Shared,
+    endpoint: PeerEndpoint,
+    mut response: HttpResponse,
+) -> HttpResponse {
+    for (name, value) in shared.owner.headers(endpoint) {
+        if let Ok(value) = value.try_into() {
+            response.headers_mut().insert(name, value);
+        }
     }
     response
 }
@@ -92,11 +91,8 @@ pub(crate) async fn members(shared: &Shared, method: &Method, headers: &HeaderMa
         shared.owner.member_lost_data(id);
     }
     let members = query_owner(shared, |reply| Request::Members { reply }).await;
-    let mut response = into_response(members.map(|members| json(members + "\n")));
-    // DIFF(etcd): etcd has no such header.
-    if let Some(id) = shared.owner.successor().and_then(|id| hex(id).try_into().ok()) {
-        response.headers_mut().insert(SUCCESSOR_HEADER, id);
-    }
+    let response = into_response(members.map(|members| json(members + "\n")));
+    let mut response = with_own_headers(shared, PeerEndpoint::Members, response);
     if let Some(report) = shared.owner.restore_report()
         && headers.contains_key(restoring::HEADER)
     {
@@ -244,21 +240,16 @@ async fn hash_kv_at(
     }
 }
 
-// DIFF(etcd): etcd has no such endpoint.
-pub(crate) async fn history(shared: &Shared, method: &Method) -> HttpResponse {
-    match shared.owner.history() {
+// DIFF(etcd): etcd has no such endpoints.
+pub(crate) async fn page(shared: &Shared, endpoint: PeerEndpoint, method: &Method) -> HttpResponse {
+    let respond = |body: String| match endpoint {
+        PeerEndpoint::History => json(body + "\n"),
+        _ => content(TEXT, body),
+    };
+    match shared.owner.page(endpoint) {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
         Some(_) if method != Method::GET => wrong_method(Some("GET")),
-        Some(reply) => into_response(await_reply(reply).await.map(|body| json(body + "\n"))),
-    }
-}
-
-// DIFF(etcd): etcd has no such endpoint.
-pub(crate) fn defrag_slot(shared: &Shared, method: &Method) -> HttpResponse {
-    match shared.owner.defrag_slot() {
-        None => error(StatusCode::NOT_FOUND, "404 page not found"),
-        Some(_) if method != Method::GET => wrong_method(Some("GET")),
-        Some(report) => content(TEXT, report),
+        Some(reply) => into_response(await_reply(reply).await.map(respond)),
     }
 }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use api::http::PeerEndpoint;
 use bytes::Bytes;
 use raft::{Message, SnapshotStatus};
 use tokio::sync::oneshot;
@@ -62,12 +63,6 @@ pub trait Owner: Send + Sync + 'static {
         false
     }
 
-    /// The channel on which the JSON of `/members/history` arrives, with which self-healing members
-    /// compare their histories. With `None` the endpoint does not exist.
-    fn history(&self) -> Option<oneshot::Receiver<String>> {
-        None
-    }
-
     /// Handshake metadata that peers must have before they accept this member's next messages.
     /// Whenever it changes, it is sent ahead of those messages on each connection, in a form that
     /// etcd ignores. It should be short.
@@ -86,6 +81,9 @@ pub trait Owner: Send + Sync + 'static {
     /// Called when a member of this cluster, which is not known to be removed, requests a stream or
     /// posts a message. `peer_urls` are its own.
     fn called(&self, _from: u64, _peer_urls: Vec<String>) {}
+
+    /// Called when a request for Raft has the ID of another cluster.
+    fn met_other_cluster(&self) {}
 
     /// Called when a request says with [`LOST_DATA_HEADER`] that the member `id` has lost its data.
     fn member_lost_data(&self, _id: u64) {}
@@ -124,39 +122,15 @@ pub trait Owner: Send + Sync + 'static {
         None
     }
 
-    /// The body of `/members/defrag`, with which members agree on slots for automatic
-    /// defragmentation. With `None` the endpoint does not exist.
-    fn defrag_slot(&self) -> Option<String> {
+    /// The channel on which the body of `/members/history` or `/members/defrag` arrives. With
+    /// `None` the endpoint does not exist.
+    fn page(&self, _endpoint: PeerEndpoint) -> Option<oneshot::Receiver<String>> {
         None
     }
 
-    /// The member's `--max-learners`, for the header [`MAX_LEARNERS_HEADER`] of `/version`. With
-    /// `None` there is no such header.
-    fn max_learners(&self) -> Option<usize> {
-        None
-    }
-
-    /// Whether the member reports that it is not ready until the cluster could lose another one.
-    /// Then `/version` has the header [`AWAITS_REDUNDANCY_HEADER`].
-    fn awaits_redundancy(&self) -> bool {
-        false
-    }
-
-    /// What the member knows about its own data, for the header [`DATA_HEADER`] of `/version`.
-    fn data_standing(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// The status that a member with `--standby` reports in the header [`STANDBY_HEADER`] of
-    /// `/version`.
-    fn standby(&self) -> Option<String> {
-        None
-    }
-
-    /// The ID of the cluster that replaced this member's in a failover, for the header
-    /// [`SUCCESSOR_HEADER`] of `/members`.
-    fn successor(&self) -> Option<u64> {
-        None
+    /// The headers that `/version` and `/members` have beyond etcd's.
+    fn headers(&self, _endpoint: PeerEndpoint) -> Vec<(&'static str, String)> {
+        Vec::new()
     }
 
     /// What the member reports to a restored peer that asks for `/members` with its own report.
@@ -165,16 +139,18 @@ pub trait Owner: Send + Sync + 'static {
     }
 }
 
-/// The header of `/version` that has [`Owner::max_learners`]. It also distinguishes a quorate
+/// The header of `/version` with the member's `--max-learners`. It also distinguishes a quorate
 /// member from an etcd member.
 pub const MAX_LEARNERS_HEADER: &str = "x-quorate-max-learners";
-/// The header that `/version` has while [`Owner::awaits_redundancy`] holds.
+/// The header that `/version` has while the member is not ready until the cluster could lose
+/// another one.
 pub const AWAITS_REDUNDANCY_HEADER: &str = "x-quorate-awaits-redundancy";
-/// The header of `/version` that has [`Owner::data_standing`].
+/// The header of `/version` with what the member knows about its own data.
 pub const DATA_HEADER: &str = "x-quorate-data";
-/// The header of `/version` that has [`Owner::standby`].
+/// The header of `/version` with the status of a member that has `--standby`.
 pub const STANDBY_HEADER: &str = "x-quorate-standby";
-/// The header of `/members` that has [`Owner::successor`], in hexadecimal.
+/// The header of `/members` with the hexadecimal ID of the cluster that has replaced the member's
+/// in a failover.
 pub const SUCCESSOR_HEADER: &str = "x-quorate-successor";
 /// The header of a request for `/members` with the ID of its sender, in hexadecimal, if that has
 /// lost its data and refuses to run.

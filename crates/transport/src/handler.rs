@@ -206,11 +206,12 @@ async fn handle_request(
                 .await
         }
         PeerEndpoint::HashKv => endpoints::hash_kv(shared, method, &head.headers, &mut body).await,
-        PeerEndpoint::History => endpoints::history(shared, method).await,
+        PeerEndpoint::History | PeerEndpoint::DefragSlot => {
+            endpoints::page(shared, endpoint, method).await
+        }
         PeerEndpoint::Records | PeerEndpoint::Database => {
             repair_source::serve(shared.owner.donor(), endpoint, &head, caller, &mut body).await
         }
-        PeerEndpoint::DefragSlot => endpoints::defrag_slot(shared, method),
         PeerEndpoint::DowngradeEnabled => endpoints::downgrade_enabled(shared, method).await,
         PeerEndpoint::LeaseRenew if head.headers.contains_key(keep_alive_batch::BATCH_HEADER) => {
             endpoints::lease_renew_many(shared, method, &mut body).await

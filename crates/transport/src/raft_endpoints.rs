@@ -28,11 +28,19 @@ use crate::snapshot::receive;
 use crate::snapshot::resume::{self, Transfer, TransferState};
 use crate::stream_writer::{StreamRequest, StreamType};
 
+fn check_compatibility(shared: &Shared, headers: &HeaderMap) -> Result<(), ErrorResponse> {
+    headers::check(&shared.config, &shared.mismatch_log_limiter, headers).map_err(|reason| {
+        if matches!(reason, headers::Incompatible::Cluster) {
+            shared.owner.met_other_cluster();
+        }
+        boxed_error(StatusCode::PRECONDITION_FAILED, &reason.to_string())
+    })
+}
+
 /// Checks the version, the cluster and the handshake metadata of the sender. Records the URLs of a
 /// sender that is not known yet. Returns the handshake metadata.
 fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, ErrorResponse> {
-    headers::check(&shared.config, &shared.mismatch_log_limiter, headers)
-        .map_err(|reason| boxed_error(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
+    check_compatibility(shared, headers)?;
     let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM)) else {
         return Ok(Vec::new());
     };
@@ -192,8 +200,7 @@ fn find_stream(
     path_suffix: &str,
 ) -> Result<(Arc<Peer>, StreamType), ErrorResponse> {
     let local = hex(shared.config.id);
-    headers::check(&shared.config, &shared.mismatch_log_limiter, headers)
-        .map_err(|reason| boxed_error(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
+    check_compatibility(shared, headers)?;
     let (stream, from) = match path_suffix.split_once('/') {
         Some(("msgapp", from)) if !from.contains('/') => (StreamType::Append, from),
         Some(("message", from)) if !from.contains('/') => (StreamType::Message, from),

@@ -13,9 +13,13 @@
 
 mod address;
 mod allocator;
+#[cfg(feature = "auditor")]
+pub mod auditor;
 #[cfg(feature = "certificates")]
 pub mod authority;
 mod cluster;
+#[cfg(feature = "data-dir")]
+pub mod data_dir;
 #[cfg(feature = "etcd")]
 pub mod etcd;
 mod files;

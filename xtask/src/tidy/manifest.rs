@@ -17,6 +17,7 @@ const RANKS: &[&[&str]] = &[
     &["replica"],
     &["audit"],
     &["heal", "standby"],
+    &["gate"],
     &["client", "metrics", "sim", "transport"],
     &["doctor", "proxy", "rpc"],
     &["backup", "server", "ui"],
@@ -49,7 +50,7 @@ const RANKS: &[&[&str]] = &[
 /// Deterministic crates, which use no threads, clocks or random numbers.
 pub(crate) const DETERMINISTIC: &[&str] = &[
     "http2", "grpc", "raft", "wal", "bolt", "backend", "auth", "mvcc", "lease", "cluster", "apply",
-    "datadir", "replica", "audit", "heal", "standby", "settings", "urls",
+    "datadir", "replica", "audit", "heal", "standby", "gate", "settings", "urls",
 ];
 
 /// The external crates that a deterministic crate may use. None of them starts threads, reads
@@ -160,7 +161,7 @@ mod tests {
         );
         assert_eq!(
             findings("bolt", "[target.'cfg(unix)'.dependencies.rpc]\npath = \"x\"\n"),
-            "Cargo.toml:6: bolt (rank 3) must not depend on rpc (rank 13)\n"
+            "Cargo.toml:6: bolt (rank 3) must not depend on rpc (rank 14)\n"
         );
         assert_eq!(findings("mvcc", "[dev-dependencies]\nrpc.workspace = true\n"), "");
     }
@@ -169,8 +170,8 @@ mod tests {
     fn the_proxy_uses_no_part_of_a_member() {
         assert_eq!(
             findings("proxy", "rpc.workspace = true\nserver.workspace = true\n"),
-            "Cargo.toml:6: proxy (rank 13) must not depend on rpc (rank 13)\n\
-             Cargo.toml:7: proxy (rank 13) must not depend on server (rank 14)\n"
+            "Cargo.toml:6: proxy (rank 14) must not depend on rpc (rank 14)\n\
+             Cargo.toml:7: proxy (rank 14) must not depend on server (rank 15)\n"
         );
     }
 

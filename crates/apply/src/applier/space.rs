@@ -219,7 +219,7 @@ impl Applier {
         if actions.is_reminder_due {
             out.space_events.push(SpaceEvent::Waiting(alarmed_members.clone()));
         }
-        out.successors = actions.successors;
+        out.transferees = actions.transferees;
         // An etcd 3.4 database has no term until the next entry is applied, and a snapshot needs
         // one.
         if actions.is_snapshot_due

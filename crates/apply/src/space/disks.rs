@@ -244,7 +244,7 @@ impl Disks {
 
     /// Candidates for a leadership transfer. They have over a segment more space, so none transfers
     /// leadership back.
-    pub(super) fn successors(&self, input: &PolicyInput) -> Vec<u64> {
+    pub(super) fn transferees(&self, input: &PolicyInput) -> Vec<u64> {
         let (Some(disk), Some(local_limit)) = (input.usage.disk, self.limit) else {
             return Vec::new();
         };

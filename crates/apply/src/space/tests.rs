@@ -195,7 +195,7 @@ fn only_a_voter_with_more_space_should_lead_instead() {
     let responses = [report(0), report(SEGMENT), report(GIB), SlotAnswer::Down, SlotAnswer::Absent];
     for (free, expected) in [(0, &[3, 4, 6][..]), (SEGMENT, &[4, 6]), (4 * SEGMENT, &[])] {
         let (mut policy, input) = voter(free, &responses, 1);
-        assert_eq!(policy.check(at(1), &input).successors, expected, "{free}");
+        assert_eq!(policy.check(at(1), &input).transferees, expected, "{free}");
     }
 }
 

@@ -1,5 +1,5 @@
-//! etcd's corruption checks. They make the leader compare at intervals, and raise the CORRUPT alarm,
-//! under which the cluster rejects writes.
+//! etcd's corruption checks. They make the leader compare at intervals, and raise the CORRUPT
+//! alarm, under which the cluster rejects writes.
 
 use std::time::Duration;
 

@@ -146,7 +146,7 @@ impl Health {
         if verdict != Verdict::Outvoted {
             return (verdict, verdict == Verdict::Diverged && self.was_correct_minority);
         }
-        // A successor knows that its data is correct if it has built it from the Raft log. Others
+        // A replacement knows that its data is correct if it has built it from the Raft log. Others
         // know it if a confirmed hash has changed only on the other side.
         let is_correct = (is_provisional && evidence.own.history.is_from_start())
             || evidence.has_majority_changed(cluster);

@@ -12,9 +12,9 @@ use datadir::flaw::Flaw;
 use datadir::{DataDir, StateFile};
 use mvcc::Rev;
 use platform::Operation;
+use testkit::auditor::{Driver, tasks};
 
-use crate::driver::{Driver, tasks};
-use crate::{Database, Peer, cluster_of, sound};
+use crate::{Database, Peer, WithPeers as _, cluster_of, sound};
 
 const LARGE_BYTES: u64 = 1 << 30;
 const OPPONENT: Peer = (2, Some(8), Standing::Doubted);

@@ -2,7 +2,6 @@
 
 mod auditor;
 mod comparison;
-mod driver;
 mod self_heal;
 mod verdicts;
 
@@ -12,8 +11,7 @@ use cluster::{Cluster, Member};
 use datadir::DataDir;
 use mvcc::{CompactionProgress, KvHash, Store};
 use platform::MemDisk;
-
-use crate::driver::Driver;
+use testkit::auditor::Driver;
 
 /// A member's store, and its files.
 struct Database {
@@ -90,8 +88,15 @@ const fn sound(id: u64, hash: u32) -> Peer {
     (id, Some(hash), Standing::Sound)
 }
 
-impl Driver {
+trait WithPeers {
     /// Lets these peers respond from now on. They have caught up.
+    fn set_peers(&mut self, peers: &[Peer]);
+
+    /// Runs this many audits with these peers, and returns the standing.
+    fn repeat(&mut self, times: u32, peers: &[Peer]) -> Standing;
+}
+
+impl WithPeers for Driver {
     fn set_peers(&mut self, peers: &[Peer]) {
         let response = |(id, value, standing): &Peer| {
             let hash = value.map(|value| PeerHash::Known(hash(value)));
@@ -100,7 +105,6 @@ impl Driver {
         self.responses = peers.iter().map(response).collect();
     }
 
-    /// Runs this many audits with these peers, and returns the standing.
     fn repeat(&mut self, times: u32, peers: &[Peer]) -> Standing {
         self.set_peers(peers);
         for _ in 0..times {

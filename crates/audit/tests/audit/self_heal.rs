@@ -2,9 +2,9 @@
 
 use audit::{Effect, Event, Options, SelfHeal, Standing, Verdict};
 use datadir::flaw::Flaw;
+use testkit::auditor::Driver;
 
-use crate::driver::Driver;
-use crate::{Database, hash, sound};
+use crate::{Database, WithPeers as _, hash, sound};
 
 fn start() -> Driver {
     Database::new().start(Options { self_heal: Some(SelfHeal::default()), ..Options::default() })

@@ -15,8 +15,8 @@ use super::{Context, snapshot};
 use crate::format::Segment;
 use crate::local_db::{self, KeyRecord};
 use crate::name::{ObjectName, SegmentRange};
+use crate::put_hash::PutHash;
 use crate::resolve::BaseChoice;
-use crate::witness::Witness;
 use crate::{
     BaseSnapshot, Change, Encryption, Error, KeyFilter, Result, Target, Timeline, base_snapshot,
     keys_at,
@@ -47,17 +47,17 @@ pub(super) async fn compare(
     let mut comparison = Comparison { context, database, last, evidence: Evidence::Lacking };
     let is_sound = |base: &&BaseSnapshot| base.is_trusted() && !timeline.is_rejected(base);
     for base in timeline.base_snapshots.iter().filter(is_sound) {
-        comparison.check_witnesses(&base.recipients, base.witnesses.iter().copied())?;
+        comparison.check_put_hashes(&base.recipients, base.put_hashes.iter().copied())?;
         let revision = base.restore_point.revision;
         comparison.check_fingerprint(&base.recipients, revision, &base.fingerprint)?;
     }
     for segment_range in comparison.relevant_segments(timeline).await? {
         ok_if_lost(Box::pin(comparison.check_segment(timeline, segment_range)).await)?;
     }
-    // The bases in old stores have no witnesses.
+    // The bases in old stores have no put hashes.
     if comparison.evidence == Evidence::Lacking
         && let Some(base) = timeline.base_snapshots.iter().rfind(is_sound)
-        && base.witnesses.is_empty()
+        && base.put_hashes.is_empty()
         && comparison.encryption().can_read(&base.recipients)
     {
         ok_if_lost(Box::pin(comparison.check_parts(timeline, base)).await)?;
@@ -142,21 +142,21 @@ impl<'a> Comparison<'a> {
         first_change(&self.database, from, self.last)
     }
 
-    /// `recipients` are those with which the witnesses are masked.
-    fn check_witnesses(
+    /// `recipients` are those with which the put hashes are masked.
+    fn check_put_hashes(
         &mut self,
         recipients: &[String],
-        witnesses: impl IntoIterator<Item = Witness>,
+        put_hashes: impl IntoIterator<Item = PutHash>,
     ) -> Result {
         if !self.encryption().can_compare(recipients) {
             return Ok(());
         }
-        for stored in witnesses {
+        for stored in put_hashes {
             let found = self.first_change(stored.rev())?.filter(|(rev, _)| *rev == stored.rev());
             let Some((rev, change)) = found else { continue };
-            let mut actual = Witness::of(rev, &change);
+            let mut actual = PutHash::of(rev, &change);
             if !recipients.is_empty() {
-                actual = self.encryption().mask_witness(actual);
+                actual = self.encryption().mask_put_hash(actual);
             }
             let evidence =
                 if actual == stored { Evidence::Agrees } else { Evidence::Differs(rev.main) };
@@ -208,11 +208,11 @@ impl<'a> Comparison<'a> {
         let object = store.read(&name).await?;
         if self.encryption().can_read(&object.recipients) {
             let segment: Segment = store.unpack(&name, object).await?;
-            let witnesses = segment.puts().map(|(rev, change)| Witness::of(rev, change));
-            return self.check_witnesses(&[], witnesses);
+            let put_hashes = segment.puts().map(|(rev, change)| PutHash::of(rev, change));
+            return self.check_put_hashes(&[], put_hashes);
         }
-        let witnesses = object.blocks.into_iter().flat_map(|block| block.witnesses);
-        self.check_witnesses(&object.recipients, witnesses)?;
+        let put_hashes = object.blocks.into_iter().flat_map(|block| block.put_hashes);
+        self.check_put_hashes(&object.recipients, put_hashes)?;
         self.check_fingerprint(&object.recipients, segment_range.last.revision, &object.fingerprint)
     }
 
@@ -221,6 +221,6 @@ impl<'a> Comparison<'a> {
         let file = local_db::scratch_file(&options.work_dir)?;
         base_snapshot::download(writer.store, timeline.id, base, &file).await?;
         let contents = snapshot::on_thread(&file, snapshot::inspect).await?;
-        self.check_witnesses(&[], contents.witnesses)
+        self.check_put_hashes(&[], contents.put_hashes)
     }
 }

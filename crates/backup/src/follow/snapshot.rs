@@ -17,7 +17,7 @@ use super::{STALL_TIMEOUT, stalled};
 use crate::format::fingerprint;
 use crate::local_db::invalid;
 use crate::progress::Progress;
-use crate::witness::{KeySample, Witness};
+use crate::put_hash::{KeySample, PutHash};
 use crate::{BaseSnapshot, RestorePoint, Result, local_db, now};
 
 /// Returns a verified database and its metadata. `member` has only one endpoint.
@@ -34,7 +34,7 @@ pub(super) async fn fetch(
     let first_seen_at = now();
     let bytes = snapshot.total_bytes;
     receive(snapshot, &file).await?;
-    let Contents { revision, fingerprint, witnesses } = on_thread(&file, inspect).await?;
+    let Contents { revision, fingerprint, put_hashes } = on_thread(&file, inspect).await?;
     if probe.cluster != cluster || revision < probe.observed.revision {
         return Err(invalid("it is outdated, or from another cluster"));
     }
@@ -49,7 +49,7 @@ pub(super) async fn fetch(
             restore_point: point,
             bytes,
             fingerprint,
-            witnesses,
+            put_hashes,
             auth_revision,
             auth_enabled,
             storage_version,
@@ -92,7 +92,7 @@ pub(super) struct Contents {
     revision: i64,
     /// The fingerprint of that revision.
     fingerprint: Vec<u8>,
-    pub(super) witnesses: Vec<Witness>,
+    pub(super) put_hashes: Vec<PutHash>,
 }
 
 /// Checks all pages and records.
@@ -114,6 +114,6 @@ pub(super) fn inspect(file: &File) -> Result<Contents> {
     Ok(Contents {
         revision,
         fingerprint: fingerprint(&changes),
-        witnesses: sample.into_witnesses(),
+        put_hashes: sample.into_put_hashes(),
     })
 }

@@ -37,7 +37,7 @@ impl FirstStart {
 
     /// How self-healing has decided to start the member. `None` if the flags decide.
     pub fn admitted(start: &Start) -> Option<Self> {
-        let Start::Successor(cluster) = start else { return None };
+        let Start::Replacement(cluster) = start else { return None };
         Some(Self::join(cluster, cluster.local_id()))
     }
 }

@@ -45,8 +45,8 @@ impl<D: Disk> Opened<D> {
         }
         let member_id = cluster.local_id();
         let peers = match start {
-            // A successor may not have applied the entries that add the present members.
-            Start::Successor(admitted) if cluster.member(member_id).is_none() => {
+            // A replacement may not have applied the entries that add the present members.
+            Start::Replacement(admitted) if cluster.member(member_id).is_none() => {
                 other_peers(admitted, member_id)
             }
             _ => Vec::new(),

@@ -19,7 +19,7 @@ pub enum Start {
     First(u64),
     /// As the local member of this cluster, with data from the others. The initial cluster flags
     /// are ignored.
-    Successor(Cluster),
+    Replacement(Cluster),
 }
 
 /// The startup settings.

@@ -14,10 +14,9 @@ use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryId, EntryType, HardState, Snapshot,
     SnapshotMetadata,
 };
+use testkit::data_dir::startup::{contents, database, files, open, options, restart};
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
-
-use crate::startup::{contents, database, files, open, options, restart};
 
 const SNAP_DIR: &str = "/data/member/snap";
 const WAL_DIR: &str = "/wal";

@@ -8,8 +8,7 @@ use std::sync::mpsc::{self, Sender};
 use datadir::boot::{self, FirstStart, Start};
 use datadir::{Boot, DataDir};
 use platform::{Call, Layer, Layered, MemDisk};
-
-use crate::startup::options;
+use testkit::data_dir::startup::options;
 
 /// Reports the directories that are fsynced. The root is a read-only file system.
 #[derive(Clone, Debug)]

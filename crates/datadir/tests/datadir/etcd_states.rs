@@ -8,10 +8,9 @@ use datadir::survey::Refusal;
 use platform::{Disk, Fault, MemDisk, Survival};
 use raft::ConfChangeType::{AddNode, RemoveNode};
 use raft::{ConfState, Entry, HardState, Message, MessageType, Snapshot, SnapshotMetadata};
+use testkit::data_dir::history::{History, as_of_etcd, change};
+use testkit::data_dir::startup::{contents, database, files, open, options, restart, verify};
 use wal::Wal;
-
-use crate::history::{History, as_of_etcd, change};
-use crate::startup::{contents, database, files, open, options, restart, verify};
 
 const RELEASES: [Version; 2] = [Version::new(3, 6, 0), Version::new(3, 7, 0)];
 

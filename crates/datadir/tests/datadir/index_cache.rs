@@ -18,8 +18,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message as _;
 use raft::{ConfState, Entry};
-
-use crate::startup::database;
+use testkit::data_dir::startup::database;
 
 const NOW: Duration = Duration::ZERO;
 const MODIFIED: u64 = 5;

@@ -19,10 +19,9 @@ use prost::Message as _;
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
+use testkit::data_dir::startup::{self, contents, restart, restore_applier, verify};
 use wal::snap::{Snapshotter, db_name};
 use wal::{SnapshotRecord, Wal};
-
-use crate::startup::{self, contents, restart, restore_applier, verify};
 
 const SNAP_DIR: &str = "/data/member/snap";
 const WAL_DIR: &str = "/wal";

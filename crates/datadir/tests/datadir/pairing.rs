@@ -14,9 +14,10 @@ use datadir::origin::{Origin, restored_cluster_id};
 use datadir::survey::{Mismatch, Refusal};
 use platform::{Disk, Fault, File, MemDisk, Open, Survival};
 use raft::{ConfChangeType, Entry, EntryType};
-
-use crate::history::{History, as_of_etcd, change, put};
-use crate::startup::{contents, database, files, open, restart, restore_applier, verify};
+use testkit::data_dir::history::{History, as_of_etcd, change, put};
+use testkit::data_dir::startup::{
+    contents, database, files, open, restart, restore_applier, verify,
+};
 
 #[test]
 fn only_a_wal_with_the_whole_history_shows_a_put_that_nobody_made() {

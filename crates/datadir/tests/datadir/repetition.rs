@@ -11,9 +11,8 @@ use datadir::{Standing, StateFile};
 use platform::MemDisk;
 use raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
 use raft::{EntryType, HardState};
-
-use crate::history::{History, as_of_etcd};
-use crate::startup::{contents, files, options};
+use testkit::data_dir::history::{History, as_of_etcd};
+use testkit::data_dir::startup::{contents, files, options};
 
 const NAME: &str = "m1";
 

@@ -6,9 +6,8 @@ use std::path::Path;
 use datadir::survey::{Refusal, Rescue};
 use platform::{Disk, File, MemDisk, Open};
 use raft::HardState;
-
-use crate::history::{History, as_of_etcd};
-use crate::startup::{contents, database, files, options};
+use testkit::data_dir::history::{History, as_of_etcd};
+use testkit::data_dir::startup::{contents, database, files, options};
 
 const SEGMENT: &str = "/wal/0000000000000000-0000000000000000.wal";
 

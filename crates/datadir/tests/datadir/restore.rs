@@ -13,8 +13,7 @@ use datadir::restore::{self, Answer, Bump, Doubt, OldData, Pending, Record};
 use datadir::survey::Access;
 use mvcc::DEFAULT_BUMP;
 use platform::{Fault, MemDisk, Survival};
-
-use crate::startup::{database, files, options};
+use testkit::data_dir::startup::{database, files, options};
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 const YEAR: Duration = Duration::from_hours(365 * 24);
@@ -278,7 +277,7 @@ fn a_member_that_has_voted_under_another_release_keeps_its_revision() {
     let disk = restored(1, NOW);
     let provisional = stored(&disk);
     drop(exchange(&[(&disk, NOW), (&restored(2, NOW), NOW)], &[]));
-    let loaded = crate::startup::restart(&disk, &Start::Ordinary).expect("loaded");
+    let loaded = testkit::data_dir::startup::restart(&disk, &Start::Ordinary).expect("loaded");
     let mut writers = loaded.storage.into_writers().expect("writable");
     let vote = raft::HardState { term: 2, vote: 3, commit: 3 };
     writers.log.log.save(&vote, &[], true).expect("saved");

@@ -9,10 +9,9 @@ use datadir::boot::{self, Start};
 use datadir::{Boot, LogStep, LogWriter};
 use platform::{Call, Disk, Layer, Layered, MemDisk};
 use raft::{ConfState, Entry, EntryId, HardState, Snapshot, SnapshotMetadata};
+use testkit::data_dir::startup::{self, database, files};
 use wal::snap::Snapshotter;
 use wal::{Lookup, Wal};
-
-use crate::startup::{self, database, files};
 
 const TERM: u64 = 2;
 /// Each segment has ten entries. The last one begins at 91.

@@ -16,8 +16,13 @@ const LOST_QUORUM_REMEDY: [&str; 2] = [
     "# Only if a majority is lost for good, follow docs/incidents/quorum.md. A surviving member may have writes that a snapshot lacks.",
 ];
 
+const WAITING_REMEDY: [&str; 2] = [
+    "# Read its log, which names the members and the steps that it waits for.",
+    "# Keep its data directory until you know that it is not needed: it may have the only copy of a write.",
+];
+
 pub(super) fn reachability(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    standby::check_superseded(cluster, results);
+    standby::check_fenced(cluster, results);
     unreachable_endpoints(cluster, results);
     for member in cluster.members.iter().filter(|member| member.has_started()) {
         match (member.misrouted_urls.first(), &member.observation) {
@@ -37,6 +42,12 @@ pub(super) fn reachability(cluster: &Cluster<'_>, results: &mut CheckResults) {
                     "# Restart {} with an address of its own in --advertise-client-urls.",
                     member.name()
                 )],
+            ),
+            (None, Err(failure)) if failure.is_waiting => results.add_finding(
+                Warning,
+                format!("{} runs, but does not serve yet", member.name()),
+                [failure.text.clone(), failure_tolerance(cluster)],
+                WAITING_REMEDY,
             ),
             (None, Err(failure)) if !failure.is_denied => match witness_of_loss(cluster, member) {
                 Some(witness) => emptied_member(cluster, member, witness, results),
@@ -62,12 +73,18 @@ fn unreachable_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
             .flat_map(|member| &member.entry.client_urls)
             .any(|advertised| address(advertised) == address(url))
     });
+    let waiting = Vec::from_iter(unreachable.extract_if(.., |(_, failure)| failure.is_waiting));
+    for (url, failure) in &waiting {
+        let severity = if all_unreachable { Critical } else { Warning };
+        let summary = format!("the member at {url} runs, but does not serve yet");
+        results.add_finding(severity, summary, [failure.text.clone()], WAITING_REMEDY);
+    }
     if unreachable.is_empty() {
         return;
     }
     let (severity, summary) = match all_unreachable {
-        true => (Critical, "no endpoint answers"),
-        false => (Warning, "not all of the given endpoints answer"),
+        true if waiting.is_empty() => (Critical, "no endpoint answers"),
+        _ => (Warning, "not all of the given endpoints answer"),
     };
     results.add_finding(
         severity,
@@ -134,7 +151,7 @@ fn unreachable_member(
         && let Some(learner) = cluster.promotable_learner()
     {
         remedy.push(format!(
-            "# If the learner {} is its successor, only the removal and the promotion remain.",
+            "# If the learner {} is its replacement, only the removal and the promotion remain.",
             learner.name()
         ));
     }

@@ -252,6 +252,7 @@ fn report_difference<T: PartialEq>(
         if serving.next().is_some_and(|first| serving.all(|value| value == first))
             || cluster.reachable.iter().any(|node| is_disputed(node.observation))
         {
+            results.fail("the members have different data, and some have stopped serving");
             return true;
         }
         results.add_finding(

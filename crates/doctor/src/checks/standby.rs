@@ -4,7 +4,7 @@ use standby::Shortage;
 
 use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
-use crate::state::{LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, is_superseded};
+use crate::state::{LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, is_fenced};
 use crate::text::format_duration;
 use crate::thresholds::STANDBY_LAG_SECONDS_MAX;
 
@@ -16,14 +16,14 @@ const LAG_REVISIONS_METRIC: &str = "etcd_server_standby_lag_revisions";
 pub(super) const FAILOVER_ADVICE: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/operate/standby.md#failback-when-the-primary-site-returns.";
 
 /// Reports the members that have learned of a failover from their cluster.
-pub(super) fn check_superseded(cluster: &Cluster<'_>, results: &mut CheckResults) {
+pub(super) fn check_fenced(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let superseded = cluster
         .reachable
         .iter()
-        .filter(|candidate| candidate.last.metrics.as_ref().is_ok_and(is_superseded));
+        .filter(|candidate| candidate.last.metrics.as_ref().is_ok_and(is_fenced));
     let mut names: Vec<String> = superseded.map(|node| node.name()).collect();
     if names.is_empty() {
-        let superseded = cluster.state.endpoints.iter().filter(|endpoint| endpoint.is_superseded);
+        let superseded = cluster.state.endpoints.iter().filter(|endpoint| endpoint.is_fenced);
         names.extend(superseded.map(|endpoint| endpoint.url.clone()));
     }
     if !names.is_empty() {

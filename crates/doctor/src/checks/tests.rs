@@ -85,7 +85,7 @@ fn healthy() -> ClusterState {
             url: "m1:2379".to_owned(),
             identity,
             lacks_leader: false,
-            is_superseded: false,
+            is_fenced: false,
         }],
         cluster_id: 7,
         members: Ok([1, 2, 3].map(member).to_vec()),
@@ -324,7 +324,7 @@ fn a_failover_reported_by_a_member_or_an_endpoint_is_critical() {
     assert_eq!(findings_of(&with_successor(1)), [("reachability", Critical)]);
     assert!(findings_of(&with_successor(0)).is_empty());
     let mut unlisted = ClusterState { members: Err(Failure::new("refused")), ..healthy() };
-    unlisted.endpoints[0].is_superseded = true;
+    unlisted.endpoints[0].is_fenced = true;
     assert!(findings_of(&unlisted).contains(&("reachability", Critical)));
 }
 

@@ -7,7 +7,7 @@ use client::{Client, EtcdError};
 use cluster::hashes::{Hash, NEWEST, hashed_revision, revision_to_ask};
 
 use crate::state::{
-    Failure, Hashes, LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, Observation, is_superseded,
+    Failure, Hashes, LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, Observation, is_fenced,
 };
 use crate::text::size;
 use crate::{Check, Options};
@@ -75,7 +75,7 @@ fn is_current_standby(observation: &Observation, revision: i64) -> bool {
     let Ok(metrics) = &observation.last.metrics else { return false };
     let Some(lag) = metrics.value(LAG_SECONDS_METRIC) else { return false };
     Some(lag) <= metrics.value(MAX_STALENESS_METRIC)
-        && !is_superseded(metrics)
+        && !is_fenced(metrics)
         && observation.last.revision() >= revision
 }
 

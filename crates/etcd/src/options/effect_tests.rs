@@ -102,12 +102,12 @@ fn a_running_member_takes_over_the_whole_effect_of_each_changeable_setting() {
     for setting in settings::changeable() {
         let name = setting.name;
         let (before, after) = effective_change(setting).expect(name);
-        let (mut config, mut extra, mut log) = convert(&before).expect(name);
+        let (mut config, mut log) = convert(&before).expect(name);
         let expected = convert(&after).expect(name);
         config.take_changeable(&expected.0);
-        extra.take_changeable(&expected.1);
-        log.level = expected.2.level;
-        let running = format!("{:?} {:?}", (config, extra, log), debug_endpoints(&before));
+        config.extra.take_changeable(&expected.0.extra);
+        log.level = expected.1.level;
+        let running = format!("{:?} {:?}", (config, log), debug_endpoints(&before));
         assert_eq!(Some(running), outcome(&after), "{name}");
     }
 }

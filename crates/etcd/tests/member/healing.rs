@@ -17,7 +17,7 @@ const FLAGS: [&str; 4] = [
     "--self-heal",
     "--feature-gates=AutoPromoteLearners=true,InitialCorruptCheck=true",
     "--snapshot-count=5",
-    // A successor needs a snapshot. A member that only restarts must get none, since that would
+    // A replacement needs a snapshot. A member that only restarts must get none, since that would
     // repair its data.
     "--snapshot-catchup-entries=8",
 ];
@@ -85,16 +85,16 @@ fn a_corrupted_log_is_replaced_and_so_is_a_copy_that_fails_verification() {
     cluster.run(2, 3);
     assert_replaced(&cluster, old);
 
-    // The successor is reset to its unverified state, with wrong data.
-    let successor = cluster.id(2);
+    // The replacement is reset to its unverified state, with wrong data.
+    let replacement = cluster.id(2);
     cluster.take(2).terminate();
     alter(&cluster.data(2));
     let journal = fs::read_to_string(member.join("self-heal")).expect("a journal");
-    let journal = journal.replacen("sound", &format!("verifying {successor:x}"), 1);
+    let journal = journal.replacen("sound", &format!("verifying {replacement:x}"), 1);
     fs::write(member.join("self-heal"), journal).expect("written");
     let ungated = ["--feature-gates=InitialCorruptCheck=false"];
     cluster.insert(2, cluster.launch(2, 3, "new").flags(&ungated).start());
-    assert_replaced(&cluster, successor);
+    assert_replaced(&cluster, replacement);
     assert_logged(cluster.take(2), "the data from the leader failed verification");
 }
 

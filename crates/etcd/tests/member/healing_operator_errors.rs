@@ -81,10 +81,10 @@ fn a_volume_that_returns_heals_again_and_a_removed_member_stays_removed() {
     let mut cluster = filled("heal-volume", 3);
     unmount(&mut cluster, 2);
     cluster.run(2, 3);
-    let successor = cluster.id(2);
+    let replacement = cluster.id(2);
     mount(&mut cluster, 2);
     cluster.run(2, 3);
-    assert_replaced(&cluster, successor);
+    assert_replaced(&cluster, replacement);
 
     let id = cluster.id(2);
     cluster.take(2).terminate();
@@ -99,7 +99,7 @@ fn a_volume_that_returns_heals_again_and_a_removed_member_stays_removed() {
 fn a_volume_that_returns_between_removal_and_addition_heals_too() {
     let mut cluster = filled("heal-vacancy", 3);
     let old = cluster.id(2);
-    // This learner fills the only learner slot, so the others reject the successor.
+    // This learner fills the only learner slot, so the others reject the replacement.
     let added = add_member(&cluster, 0, 3, true);
     unmount(&mut cluster, 2);
     let mut emptied = cluster.launch(2, 3, "new").flags(&["--max-learners=2"]).start_waiting();

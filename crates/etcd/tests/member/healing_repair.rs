@@ -121,7 +121,7 @@ fn with_authentication_and_no_peer_certificates_a_member_is_replaced_instead() {
     database.and_then(|file| file.set_len(10_000)).expect("truncated");
     cluster.run(2, 3);
     let client = cluster.server(2).client().with(&token);
-    let header = eventually("a successor", || {
+    let header = eventually("a replacement", || {
         let status: api::etcdserverpb::StatusResponse =
             client.call("Maintenance/Status", &()).ok()?;
         status.header

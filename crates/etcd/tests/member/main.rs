@@ -64,4 +64,5 @@ mod tls_ports;
 mod tls_rotation;
 mod traces;
 mod verdicts;
+mod waiting;
 mod watches;

@@ -7,6 +7,8 @@ use testkit::etcd::{Cluster, Server};
 use testkit::process::output_of;
 use testkit::{initial_cluster, program};
 
+use crate::waiting::await_reason;
+
 const SNAPSHOT: &str = "snapshot.db";
 
 fn run(command: &mut Command) {
@@ -72,6 +74,16 @@ fn each_restore_of_one_snapshot_exceeds_the_earlier_ones_also_beside_a_missed_me
 }
 
 #[test]
+fn a_member_that_a_restore_has_missed_says_that_it_is_kept_out() {
+    let mut cluster = with_snapshot("restore-missed", &[]);
+    cluster.stop(2);
+    restore(&mut cluster, &[0, 1]);
+    start(&mut cluster, &[0, 1]);
+    let _missed = cluster.launch(2, 3, "existing").start_waiting();
+    await_reason(&cluster.endpoint(2), &[], "this member is kept out");
+}
+
+#[test]
 fn members_that_have_never_run_together_are_a_majority() {
     let mut cluster = with_snapshot("restore-late", &[]);
     restore(&mut cluster, &[0, 1, 2]);
@@ -102,6 +114,7 @@ fn a_member_that_is_restored_beside_a_majority_asks_to_be_replaced() {
     restore(&mut cluster, &[2]);
     let mut restored = cluster.launch(2, 3, "new").start_waiting();
     restored.wait_for_text("Replace this member");
+    await_reason(&cluster.endpoint(2), &[], "this member was restored");
     cluster.put(0, "later");
     restored.terminate();
 }

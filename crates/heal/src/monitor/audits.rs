@@ -1,5 +1,5 @@
-//! Takes the result of an audit, and decides whether the member goes on, raises an alarm or stops to
-//! be repaired.
+//! Takes the result of an audit, and decides whether the member goes on, raises an alarm or stops
+//! to be repaired.
 
 use std::io;
 
@@ -19,8 +19,8 @@ const JOURNAL_UNWRITABLE: &str = "this member cannot write its journal, so it ca
 const HELD_BY_OTHER_HISTORY: &str = "members of another history have all of this member's data";
 
 impl<D: Disk> Monitor<D> {
-    /// Takes the result of an audit. A successor serves and votes only when its verification is on
-    /// the disk, so data that has served is never taken for an unverified copy.
+    /// Takes the result of an audit. A replacement serves and votes only when its verification is
+    /// on the disk, so data that has served is never taken for an unverified copy.
     ///
     /// # Errors
     /// As [`Monitor::poll`].
@@ -132,7 +132,7 @@ impl<D: Disk> Monitor<D> {
     fn on_diverged(&mut self, audit: &Audit, evidence: &Evidence, cluster: &Cluster) {
         let meta = &mut self.journal.desired.meta;
         let blocker = if audit.is_correct_minority {
-            // A successor regains its predecessor's vote. Only an operator can discard the data,
+            // A replacement regains its predecessor's vote. Only an operator can discard the data,
             // even after a restart.
             meta.is_provisional = false;
             meta.has_known_origin = false;
@@ -197,8 +197,8 @@ fn sources(evidence: &Evidence, local_state: &LocalState<'_>) -> Vec<u64> {
     cluster::hashes::tally(hashes).into_iter().next().map(|(_, ids)| ids).unwrap_or_default()
 }
 
-/// Whether the CORRUPT alarm of a member no longer applies: no voter differs, and the member is gone
-/// or has the same data. [`UNIDENTIFIED_MEMBER`] stands for all voters.
+/// Whether the CORRUPT alarm of a member no longer applies: no voter differs, and the member is
+/// gone or has the same data. [`UNIDENTIFIED_MEMBER`] stands for all voters.
 fn is_alarm_obsolete(id: u64, evidence: &Evidence, cluster: &Cluster) -> bool {
     let Some(newest) = &evidence.comparison else { return false };
     let counts = |peer: u64| peer == id || cluster.voters().any(|voter| voter.id == peer);

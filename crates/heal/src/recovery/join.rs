@@ -1,9 +1,9 @@
-//! `--join`: a member that the cluster does not know adds itself, as a successor without a
+//! `--join`: a member that the cluster does not know adds itself, as a replacement without a
 //! predecessor.
 
 use std::io;
 
-use audit::successor;
+use audit::replacement;
 use cluster::{Cluster, Member, cluster_id, member_id};
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType};
@@ -137,7 +137,7 @@ impl<D: Disk> StartupRecovery<D> {
             if self.config.is_standby { MemberType::Learner } else { MemberType::Voter };
         // The ID of an earlier start is not tried again, because an operator may have removed it
         // since.
-        let new_id = successor::id_to_join(&self.config.peer_urls, seed, member_type);
+        let new_id = replacement::id_to_join(&self.config.peer_urls, seed, member_type);
         let stage = Stage::Replacing { old: NO_PREDECESSOR, new: new_id };
         if self.journal.stage != stage {
             self.prepare_quarantine()?;

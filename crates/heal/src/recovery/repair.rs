@@ -171,8 +171,8 @@ impl<D: Disk> StartupRecovery<D> {
         self.start_repaired()
     }
 
-    /// Whether the other voters confirm the copy, which could otherwise give the source's corruption
-    /// a majority.
+    /// Whether the other voters confirm the copy, which could otherwise give the source's
+    /// corruption a majority.
     fn is_confirmed(&self, copy: &DatabaseCopy, round: &Round) -> bool {
         let Some(CurrentPeer { cluster, .. }) = self.current_peer(round) else { return false };
         let Some(local) = cluster.members().find(|member| self.is_local(member)) else {

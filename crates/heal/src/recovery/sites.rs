@@ -89,7 +89,7 @@ impl<D: Disk> StartupRecovery<D> {
         // A standby may have taken over alone, and name members that it has added since. Those
         // would not be barred.
         let is_standby =
-            self.config.is_standby && MemberType::for_successor_of(local) == MemberType::Learner;
+            self.config.is_standby && MemberType::for_replacement_of(local) == MemberType::Learner;
         !is_standby || configured_members.iter().any(|member| cluster.is_barred(&member.peer_urls))
     }
 
@@ -152,7 +152,7 @@ impl<D: Disk> StartupRecovery<D> {
         round: &Round,
     ) -> Option<Blocker> {
         let is_learner = listed_member
-            .is_some_and(|member| MemberType::for_successor_of(member) == MemberType::Learner);
+            .is_some_and(|member| MemberType::for_replacement_of(member) == MemberType::Learner);
         // A switchover promotes standbys, and may have ended in a failover. Initial members have
         // voted from the start.
         let is_standby_without_cluster = self.config.is_standby && !self.knows_cluster();
@@ -168,7 +168,7 @@ impl<D: Disk> StartupRecovery<D> {
         if is_in_primary_site {
             return None;
         }
-        if self.is_superseded(cluster, round) {
+        if self.is_fenced(cluster, round) {
             return Some(Blocker::TakenOver);
         }
         if is_standby_without_cluster && round.elapsed < self.config.patience / 2 {
@@ -200,7 +200,7 @@ impl<D: Disk> StartupRecovery<D> {
     }
 
     /// Whether a failover has fenced this cluster.
-    fn is_superseded(&self, cluster: &Cluster, round: &Round) -> bool {
+    fn is_fenced(&self, cluster: &Cluster, round: &Round) -> bool {
         let mut reporters =
             round.superseded_urls.iter().filter_map(|url| round.answers.get(url)?.cluster());
         reporters.any(|remote| remote.id() == cluster.id())

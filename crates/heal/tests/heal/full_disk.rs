@@ -43,7 +43,7 @@ fn a_failed_write_of_the_journal_is_retried() {
 }
 
 #[test]
-fn a_successor_serves_only_when_its_verification_is_stored() {
+fn a_replacement_serves_only_when_its_verification_is_stored() {
     let files = stopped_files(None);
     let journal = files
         .disk

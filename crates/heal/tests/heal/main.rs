@@ -1,8 +1,6 @@
 //! Decisions of self-healing, given the responses of other members. Member 1 is the local one, and
 //! the others run etcd, so they give no status report.
 
-#[path = "../../../audit/tests/audit/driver.rs"]
-mod driver;
 mod full_disk;
 mod sites;
 mod without_keys;
@@ -23,8 +21,7 @@ use heal::{
 use mvcc::KvHash;
 use platform::{Disk, File, MemDisk, Open};
 use raft::{ConfChange, ConfChangeType, Entry, EntryId, HardState};
-
-use crate::driver::Driver;
+use testkit::auditor::Driver;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -289,7 +286,7 @@ fn an_empty_member_copies_a_restored_one_or_says_why_it_waits() {
     };
     let restored = || Answer::Restored(list.clone());
     for step in [step(restored(), Some(Answer::Empty), &[]), step(restored(), None, &[3])] {
-        assert!(matches!(step, Step::Start(Start::Successor(_))), "{step:?}");
+        assert!(matches!(step, Step::Start(Start::Replacement(_))), "{step:?}");
     }
     for third in [None, Some(Answer::Stale(cluster()))] {
         assert!(matches!(step(restored(), third, &[]), Step::Wait(Blocker::BesideRestored)));

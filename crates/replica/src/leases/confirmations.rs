@@ -1,7 +1,7 @@
 //! Confirms leadership with `ReadIndex` requests, so that the leader can respond to lease requests.
 //!
-//! A confirmation shows that no successor had been elected when the leader requested it. Each
-//! successor, also one of etcd, adds an election timeout to all leases. So a keep-alive that the
+//! A confirmation shows that no later leader had been elected when the leader requested it. Each
+//! later leader, also one of etcd, adds an election timeout to all leases. So a keep-alive that the
 //! leader acknowledges within that time of the request lasts for its TTL, whichever member leads by
 //! then. The leader refreshes its confirmation while there are leases, and so such a keep-alive
 //! costs no round trip.
@@ -56,7 +56,7 @@ impl LeadershipConfirmations {
         number <= self.last_confirmed
     }
 
-    /// Whether any successor would still honour a keep-alive that is acknowledged now.
+    /// Whether any later leader would still honour a keep-alive that is acknowledged now.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
         now < self.valid_until
     }

@@ -24,7 +24,7 @@ pub(super) const MTU_ADVICE: &str = "The likely cause is an MTU that is larger t
 #[derive(Debug, Default)]
 pub(super) struct Abdication {
     /// The member that it has told to campaign, until that one is seen to lead.
-    successor: Option<u64>,
+    transferee: Option<u64>,
     ticks_without_leader: u32,
 }
 
@@ -45,7 +45,7 @@ impl Replica {
         self.placement.leaderless_ticks = 0;
         let Some(abdication) = &mut self.abdication else { return };
         abdication.ticks_without_leader = 0;
-        abdication.successor.take_if(|successor| *successor == leader);
+        abdication.transferee.take_if(|transferee| *transferee == leader);
     }
 
     pub(super) fn handle_probed(&mut self, to: u64, outcome: ProbeOutcome, out: &mut Vec<Effect>) {
@@ -87,7 +87,7 @@ impl Replica {
         let abdication = self.abdication.as_mut()?;
         abdication.ticks_without_leader =
             if is_leader { 0 } else { abdication.ticks_without_leader.saturating_add(1) };
-        if abdication.successor.is_none() {
+        if abdication.transferee.is_none() {
             self.backoffs.reset(Reason::BlackHole);
         }
         if known_bug!("leader-stays-behind-black-hole") {
@@ -111,18 +111,18 @@ impl Replica {
     /// Prefers any voter to the last choice, if that one was not elected. Then it prefers one
     /// beyond the black hole: a voter that this member still reaches is probably on its side.
     pub(super) fn side_preference(&self, id: u64) -> (bool, bool) {
-        let failed = self.abdication.as_ref().and_then(|abdication| abdication.successor);
+        let failed = self.abdication.as_ref().and_then(|abdication| abdication.transferee);
         (Some(id) != failed, self.links.is_blocked(id))
     }
 
     /// Tells the transferee to campaign. During the transfer, the leader takes no proposals, and
     /// has each keep-alive confirmed.
-    pub(super) fn give_way_to(&mut self, successor: u64, out: &mut Vec<Effect>) {
-        self.abdication.get_or_insert_default().successor = Some(successor);
+    pub(super) fn give_way_to(&mut self, transferee: u64, out: &mut Vec<Effect>) {
+        self.abdication.get_or_insert_default().transferee = Some(transferee);
         out.push(Effect::Send(Message {
             msg_type: MessageType::TimeoutNow,
             from: self.options.id,
-            to: successor,
+            to: transferee,
             term: self.node.basic_status().hard_state.term,
             ..Message::default()
         }));

@@ -71,6 +71,9 @@ impl Replica {
             self.handle(Event::Peer(*message), out);
         }
         let has_leader = || self.node.basic_status().soft_state.lead != raft::NONE;
-        self.identity.take_if(|check| !check.advance(has_leader()));
+        let ended = self.identity.take_if(|check| !check.advance(has_leader()));
+        if let Some((ended, missed)) = ended.zip(self.missed.as_mut()) {
+            ended.unaware_peers().for_each(|id| missed.clear(id));
+        }
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn is_marked(message: &Message) -> bool {
 /// gone, as in etcd.
 ///
 /// An etcd leader that is only cut off acknowledges keep-alives for up to two election timeouts. An
-/// etcd successor covers that only if its election takes one of them. A transfer of leadership,
+/// etcd later leader covers that only if its election takes one of them. A transfer of leadership,
 /// which has a context, never waits.
 pub(super) fn is_premature_vote(message: &Message) -> bool {
     matches!(message.msg_type, MessageType::PreVote | MessageType::Vote)

@@ -111,7 +111,7 @@ impl Replica {
     }
 
     /// Only the leader of their term proposes the requests. A deposed one could revoke a lease that
-    /// its successor has renewed.
+    /// its later leader has renewed.
     // DIFF(etcd): in etcd, a revocation counts in any term.
     pub(super) fn handle_lease_requests(&mut self, requests: LeaseRequests) {
         if let Some(leases) = &mut self.leases {

@@ -110,9 +110,9 @@ impl Replica {
     }
 
     /// Records that these voters have more disk space than this member.
-    pub(super) fn detect_low_space(&mut self, successors: Vec<u64>) -> Option<Reason> {
+    pub(super) fn detect_low_space(&mut self, transferees: Vec<u64>) -> Option<Reason> {
         self.placement.low_space_ticks = self.options.change_ticks;
-        self.placement.nominees = successors;
+        self.placement.nominees = transferees;
         if known_bug!("full-leader-keeps-leadership") {
             return None;
         }

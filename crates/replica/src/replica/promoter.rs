@@ -44,7 +44,7 @@ impl Promoter {
     }
 }
 
-/// The successor of a voter is no candidate: it promotes itself when it has verified its data.
+/// The replacement of a voter is no candidate: it promotes itself when it has verified its data.
 fn is_candidate(member: &Member) -> bool {
     member.is_learner
         && member.is_published()

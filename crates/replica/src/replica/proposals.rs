@@ -274,7 +274,7 @@ impl Replica {
     }
 
     /// Tracks this member's own uncommitted proposals if it has just ceased to lead, before its
-    /// successor can replace them.
+    /// later leader can replace them.
     #[cold]
     pub(super) fn track_local_proposals(&mut self) {
         if self.leadership.leader == Some(self.options.id) && !self.is_leader() {

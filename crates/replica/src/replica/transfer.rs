@@ -16,7 +16,7 @@ use crate::message::Effect;
 
 impl Replica {
     /// Transfers leadership for the most urgent of these reasons that is not backing off and has a
-    /// successor. Only a shutdown replaces a transfer in progress.
+    /// transferee. Only a shutdown replaces a transfer in progress.
     pub(super) fn transfer_leadership(
         &mut self,
         reasons: &mut [Option<Reason>],
@@ -27,12 +27,12 @@ impl Replica {
             if self.backoffs.is_waiting(reason) || (is_busy && reason != Reason::Stopping) {
                 continue;
             }
-            let Some(successor) = self.choose_successor(reason) else { continue };
+            let Some(transferee) = self.choose_transferee(reason) else { continue };
             self.backoffs.record_attempt(reason, self.options.election_ticks);
-            out.extend(self.explain(reason, successor).map(|line| Effect::Log(vec![line])));
-            self.node.transfer_leader(successor);
+            out.extend(self.explain(reason, transferee).map(|line| Effect::Log(vec![line])));
+            self.node.transfer_leader(transferee);
             if reason == Reason::BlackHole {
-                self.give_way_to(successor, out);
+                self.give_way_to(transferee, out);
             }
         }
     }
@@ -41,17 +41,17 @@ impl Replica {
     /// another member could take over.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        self.is_stopping && self.successor().is_some()
+        self.is_stopping && self.transferee().is_some()
     }
 
     /// On the leader: the voter that takes over if it stops now.
     #[must_use]
-    pub fn successor(&self) -> Option<u64> {
-        self.choose_successor(Reason::Stopping)
+    pub fn transferee(&self) -> Option<u64> {
+        self.choose_transferee(Reason::Stopping)
     }
 
     /// The voter with the least handicap, and among equals the best for this reason.
-    fn choose_successor(&self, reason: Reason) -> Option<u64> {
+    fn choose_transferee(&self, reason: Reason) -> Option<u64> {
         if !self.is_leader() {
             return None;
         }

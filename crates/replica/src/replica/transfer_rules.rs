@@ -1,7 +1,7 @@
 //! The reasons for which a member should not lead, and the rule for each.
 //!
 //! A follower reports its own most urgent reason to the leader. Unless the leader's reason is
-//! urgent, its successor must be better off than itself, so leadership cannot go round in circles.
+//! urgent, its transferee must be better off than itself, so leadership cannot go round in circles.
 //! Time is counted in rounds of one election timeout.
 
 use crate::links::GIVEN_WAY;
@@ -32,7 +32,7 @@ struct Rule {
     /// The `index` in the heartbeat responses of a follower with this reason; 0 reports nothing.
     /// Raft does not read it there, and etcd always sends 0. It is part of the peer protocol.
     hint: u64,
-    /// The most urgent reason that a successor may have itself.
+    /// The most urgent reason that a transferee may have itself.
     tolerates: Option<Reason>,
     /// The rounds between two attempts, at first and at most. They double with each attempt,
     /// because a transfer stalls writes.
@@ -42,7 +42,7 @@ struct Rule {
 /// An urgent reason falls back to any voter.
 const ANY: Option<Reason> = Some(Stopping);
 
-/// The rules, in the order of [`Reason`]. Low space tolerates itself, because the successor has
+/// The rules, in the order of [`Reason`]. Low space tolerates itself, because the transferee has
 /// more space in any case.
 const RULES: [Rule; 7] = [
     Rule { reason: Priority, hint: 0, tolerates: None, backoff: (20, 640) },

@@ -61,7 +61,7 @@ impl Local {
         let files = DataDir::new(disk.clone(), "/data".as_ref(), None);
         let prepared = boot::prepare(&files, &Start::Ordinary).expect("accepted");
         let (opened, state) =
-            prepared.open(disk.clone(), &crate::startup::options()).expect("open");
+            prepared.open(disk.clone(), &testkit::data_dir::startup::options()).expect("open");
         let cluster = Cluster::from_members(CLUSTER_ID, member_list(size, false));
         let loaded = match state {
             Some(state) => opened.resume(state, &Start::Ordinary),
@@ -344,11 +344,11 @@ fn restored_among(size: u64) -> MemDisk {
     let files = DataDir::new(disk.clone(), "/data".as_ref(), None);
     let mut cluster = Cluster::from_members(CLUSTER_ID, member_list(size, false));
     cluster.set_ids(LOCAL, CLUSTER_ID);
-    let (mut backend, mut committer) = crate::startup::database(&disk);
+    let (mut backend, mut committer) = testkit::data_dir::startup::database(&disk);
     datadir::founding::prepare_database(&cluster, &mut backend).expect("prepared");
     committer.commit(backend.freeze().expect("a batch")).expect("committed");
     drop((backend, committer));
-    let options = crate::startup::options().log;
+    let options = testkit::data_dir::startup::options().log;
     datadir::founding::write_log(&disk, &cluster, &files.snap_dir(), &files.wal_dir, options)
         .expect("a WAL");
     files.replace(datadir::StateFile::Origin, &[1; 12]).expect("an origin");

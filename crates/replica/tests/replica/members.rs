@@ -14,8 +14,8 @@ mod retention;
 mod stale_commit;
 mod stalls;
 mod standing;
-mod successors;
 mod ticks;
+mod transferees;
 mod users;
 
 use std::time::Duration;

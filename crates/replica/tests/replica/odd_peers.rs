@@ -20,10 +20,10 @@ use raft::{
 use replica::{
     DiskInput, DiskProgress, DiskWriter, Effect, Event, Preallocation, PurgeOptions, Replica,
 };
+use testkit::data_dir::history::{History, as_of_etcd, change};
+use testkit::data_dir::startup::{contents, files, open, options};
 
-use crate::history::{History, as_of_etcd, change};
 use crate::members;
-use crate::startup::{contents, files, open, options};
 
 const SEEDS: u8 = 60;
 const STEPS: usize = 150;

@@ -23,11 +23,11 @@ mod websocket;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use ::standby::{FilterDecision, Requirement};
 use api::http::ClientEndpoint;
 pub(crate) use body::{BodyChunks, RequestBody, ResponseBody};
 use bytes::Bytes;
 use checks::{Check, CheckGroup};
+use gate::{Decision, Freshness, Need};
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use http::{Method, Request, Response, StatusCode, Version};
 use hyper::ext::ReasonPhrase;
@@ -255,7 +255,7 @@ impl Shared {
         request: Request<RequestBody>,
         remote: Remote,
     ) -> HttpResponse {
-        if let Err(reason) = self.check_gate(requirement_of(endpoint, request.method())).await {
+        if let Err(reason) = self.check_gate(need_of(endpoint, request.method())).await {
             return error(StatusCode::SERVICE_UNAVAILABLE, &reason);
         }
         let query = request.uri().query().unwrap_or_default();
@@ -306,24 +306,17 @@ impl Shared {
         build_response(StatusCode::OK, JSON, text)
     }
 
-    /// Waits until the member's [request filter](standby::RequestFilter) admits the
-    /// request, or says why it does not.
-    async fn check_gate(&self, requirement: Requirement) -> Result<(), String> {
-        // The health checks report this themselves, in etcd's formats.
-        if requirement == Requirement::LocalData
-            && let Some(reason) = crate::member::outvoted::reason(&self.state)
-        {
-            return Err(reason.to_owned());
-        }
-        match self.state.gate().judge(requirement) {
-            FilterDecision::Now if requirement == Requirement::LocalData => {
+    /// Waits until the [gate](gate::Gate) admits the request, or says why it does not.
+    async fn check_gate(&self, need: Need) -> Result<(), String> {
+        match self.state.gate().decide(need) {
+            Decision::Serve if need == Need::LOCAL_DATA => {
                 self.catch_up_with_users().await.map_err(|error| error.to_string())
             }
-            FilterDecision::Now => Ok(()),
-            FilterDecision::AfterRead => {
+            Decision::Serve => Ok(()),
+            Decision::AfterRead => {
                 self.linearizable_read().await.map_err(|error| error.to_string())
             }
-            FilterDecision::Denied(denial) => Err(denial.to_string()),
+            Decision::Deny(denial) => Err(denial.to_string()),
         }
     }
 
@@ -347,17 +340,19 @@ impl Shared {
     }
 }
 
-/// What an endpoint needs of a standby. `/health` passes the gate itself, since its failures have a
-/// format of their own.
-fn requirement_of(endpoint: ClientEndpoint, method: &Method) -> Requirement {
+/// What an endpoint needs of the gate. The health checks ask for the rest themselves, since their
+/// failures have formats of their own.
+fn need_of(endpoint: ClientEndpoint, method: &Method) -> Need {
     match endpoint {
-        ClientEndpoint::Busy => Requirement::LocalData,
-        ClientEndpoint::Settings if method == Method::POST => Requirement::LocalData,
+        ClientEndpoint::Busy => Need::LOCAL_DATA,
+        ClientEndpoint::Settings if method == Method::POST => Need::LOCAL_DATA,
         ClientEndpoint::Ready
         | ClientEndpoint::ReadyDataCorruption
         | ClientEndpoint::ReadySerializableRead
         | ClientEndpoint::ReadyLinearizableRead
-        | ClientEndpoint::ReadyNonLearner => Requirement::Service,
+        | ClientEndpoint::ReadyNonLearner => {
+            Need { freshness: Freshness::Started, tolerates_fencing: false, ..Need::NOTHING }
+        }
         ClientEndpoint::Settings
         | ClientEndpoint::SelfHeal
         | ClientEndpoint::Backup
@@ -369,7 +364,7 @@ fn requirement_of(endpoint: ClientEndpoint, method: &Method) -> Requirement {
         | ClientEndpoint::ProfileIndex
         | ClientEndpoint::Health
         | ClientEndpoint::Live
-        | ClientEndpoint::LiveSerializableRead => Requirement::Nothing,
+        | ClientEndpoint::LiveSerializableRead => Need::NOTHING,
     }
 }
 

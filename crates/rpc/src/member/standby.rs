@@ -4,13 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::{Code, Status};
 use parking_lot::{Mutex, MutexGuard};
 use standby::takeover::Plan;
-use standby::{Announcement, Denial, FailoverRejection, Lag, Report, Shortage};
+use standby::{Announcement, FailoverRejection, Lag, Report, Shortage};
 use tokio::sync::{Semaphore, mpsc, oneshot};
-
-use crate::call::CallInfo;
 
 /// The maximum number of queued requests to `/standby`.
 const CALLS_MAX: usize = 16;
@@ -73,7 +70,7 @@ impl Standby {
         platform::uptime().saturating_sub(self.uptime_at_start)
     }
 
-    /// See [`RequestFilter::has_started`](standby::RequestFilter::has_started).
+    /// See [`gate::Gate::has_started`].
     #[must_use]
     pub fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Acquire)
@@ -83,14 +80,4 @@ impl Standby {
     pub fn set_started(&self) {
         self.has_started.store(true, Ordering::Release);
     }
-}
-
-/// The status of a call that the gate has denied.
-pub(crate) fn denied(denial: Denial) -> Status {
-    Status::new(Code::Unavailable, denial.to_string())
-}
-
-/// Whether a call is served although a failover has fenced the member.
-pub(crate) fn reads_outdated(call: &CallInfo) -> bool {
-    call.accepts_outdated && standby::reads_outdated_data(call.rpc)
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::ResponseHeader;
+use audit::Service;
 use cluster::Cluster;
+use gate::Gate;
 use parking_lot::RwLock;
-use standby::RequestFilter;
 use tokio::sync::{Notify, watch};
 
 use crate::member::authenticator::TokenOwner;
@@ -61,13 +62,14 @@ pub struct State {
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
     peer_releases: PeerReleases,
     standby: Option<Arc<Standby>>,
-    is_superseded: AtomicBool,
-    is_outvoted: AtomicBool,
+    is_fenced: AtomicBool,
+    /// A [`Service`].
+    service: AtomicU8,
+    has_met_other_cluster: AtomicBool,
     is_stalled: AtomicBool,
     is_stalling: AtomicBool,
     /// 0 unless this member leads.
     users_changed_at: AtomicU64,
-    withholds_data: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
     /// Notified when a call ends with "database space exceeded".
     pub(crate) no_space_notify: Arc<Notify>,
@@ -124,12 +126,12 @@ impl State {
             active_since: RwLock::default(),
             peer_releases: PeerReleases::default(),
             standby: None,
-            is_superseded: AtomicBool::new(false),
-            is_outvoted: AtomicBool::new(false),
+            is_fenced: AtomicBool::new(false),
+            service: AtomicU8::new(Service::Full as u8),
+            has_met_other_cluster: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             is_stalling: AtomicBool::new(false),
             users_changed_at: AtomicU64::new(0),
-            withholds_data: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
             no_space_notify: Arc::default(),
             cluster_version: RwLock::default(),
@@ -181,33 +183,39 @@ impl State {
     /// Whether the member is fenced: it serves no clients, because of a failover to another
     /// cluster.
     #[must_use]
-    pub fn is_superseded(&self) -> bool {
-        self.is_superseded.load(Ordering::Acquire)
+    pub fn is_fenced(&self) -> bool {
+        self.is_fenced.load(Ordering::Acquire)
     }
 
-    /// Publishes [`State::is_superseded`]. Only the server calls this.
+    /// Publishes [`State::is_fenced`]. Only the server calls this.
     #[doc(hidden)]
-    pub fn set_superseded(&self, is_superseded: bool) {
-        self.is_superseded.store(is_superseded, Ordering::Release);
+    pub fn set_fenced(&self, is_fenced: bool) {
+        self.is_fenced.store(is_fenced, Ordering::Release);
     }
 
     /// Whether the member serves no keys, because its data is wrong or may be.
     #[must_use]
     pub fn withholds_data(&self) -> bool {
-        self.withholds_data.load(Ordering::Acquire)
+        self.service.load(Ordering::Acquire) != Service::Full as u8
     }
 
-    /// Whether the member's data is known to be wrong.
-    #[must_use]
-    pub fn is_outvoted(&self) -> bool {
-        self.is_outvoted.load(Ordering::Acquire)
-    }
-
-    /// Publishes [`State::withholds_data`] and [`State::is_outvoted`]. Only the server calls this.
+    /// Publishes what the auditor lets the member serve. Only the server calls this.
     #[doc(hidden)]
-    pub fn set_service(&self, service: audit::Service) {
-        self.is_outvoted.store(service == audit::Service::Outvoted, Ordering::Release);
-        self.withholds_data.store(service != audit::Service::Full, Ordering::Release);
+    pub fn set_service(&self, service: Service) {
+        self.service.store(service as u8, Ordering::Release);
+    }
+
+    /// Whether the member has ever rejected a peer for its cluster ID, its origin or its history.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_met_other_cluster(&self) -> bool {
+        self.has_met_other_cluster.load(Ordering::Relaxed)
+    }
+
+    /// Makes [`State::has_met_other_cluster`] true. Only the server calls this.
+    #[doc(hidden)]
+    pub fn set_met_other_cluster(&self) {
+        self.has_met_other_cluster.store(true, Ordering::Relaxed);
     }
 
     /// Whether the member cannot store or apply entries; see [`replica::Replica::is_stalled`].
@@ -248,13 +256,15 @@ impl State {
         self.users_changed_at.store(index.unwrap_or(0), Ordering::Release);
     }
 
-    /// The current gate, which decides which RPCs are served.
-    pub(crate) fn gate(&self) -> RequestFilter {
+    /// The current gate, which decides which requests are served.
+    pub(crate) fn gate(&self) -> Gate {
         let standby = self.standby();
-        RequestFilter {
+        let service = self.service.load(Ordering::Acquire);
+        Gate {
+            service: [Service::Full, Service::Tied, Service::Outvoted][usize::from(service)],
             lag: standby.map(|standby| *standby.lag()),
             now: standby.map(Standby::now).unwrap_or_default(),
-            is_superseded: self.is_superseded(),
+            is_fenced: self.is_fenced(),
             has_started: standby.is_none_or(Standby::has_started),
             is_learner: self.is_learner.load(Ordering::Relaxed),
             has_leader: self.has_leader(),

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use api::health as pb;
 use api::{Code, Status};
+use gate::{Decision, Need};
 use pb::health_check_response::ServingStatus;
 
 use super::{CallStream, Next, Result, decode_for_voter, write_response};
@@ -64,7 +65,7 @@ impl HealthWatch {
 fn serving_status(reactor: &ReactorState) -> ServingStatus {
     let is_stopped = reactor.link.limits.stop_grpc_service_on_defrag
         && reactor.link.state.defragmenting.load(Ordering::Relaxed);
-    if is_stopped || reactor.link.state.withholds_data() {
+    if is_stopped || reactor.link.state.gate().decide(Need::RIGHT_DATA) != Decision::Serve {
         ServingStatus::NotServing
     } else {
         ServingStatus::Serving

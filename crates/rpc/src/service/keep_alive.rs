@@ -8,7 +8,7 @@ use api::request::decode_lease_keep_alive;
 use api::response::LeaseKeepAliveResponseRef;
 use known_bugs::known_bug;
 
-use super::{Direction, Next, Result, kv, lease, standby, stream_failed, submit, unary_too_large};
+use super::{Direction, Next, Result, gate, kv, lease, stream_failed, submit, unary_too_large};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
@@ -86,7 +86,7 @@ impl KeepAlive {
 
     /// Starts a keep-alive. Its result always comes from another thread.
     fn start(&mut self, reactor: &mut ReactorState, call: &CallInfo, id: i64) -> Result<Next> {
-        let must_catch_up = standby::must_catch_up(reactor, call, &[])?;
+        let must_catch_up = gate::must_catch_up(reactor, call, &[])?;
         reactor.observer.start_request(call, || operation::lease_renew(id));
         let position = self.responses_sent + self.pending.len() as u64;
         let revision = reactor.link.reader.current_revision();

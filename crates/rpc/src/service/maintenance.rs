@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use api::internal::OpRef;
 use api::{Code, Error, Status, etcdserverpb as pb};
 use bytes::Bytes;
+use gate::Need;
 use pb::alarm_request::AlarmAction;
-use standby::Denial;
 use tokio::time::Instant;
 
 use super::{
@@ -15,7 +15,6 @@ use super::{
     unary_too_large, write_response,
 };
 use crate::call::{CallInfo, CallKey};
-use crate::member::outvoted;
 use crate::reactor_state::ReactorState;
 use crate::task::TaskMessage;
 use crate::task::snapshot::SnapshotCursor;
@@ -64,10 +63,7 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
     // shows it.
     let alarm = state.self_heal().and_then(|status| status.alarm);
     errors.extend(alarm.map(|alarm| format!("self-heal: {alarm}")));
-    if state.is_superseded() {
-        errors.push(Denial::Superseded.to_string());
-    }
-    errors.extend(outvoted::reason(state).map(str::to_owned));
+    errors.extend(state.gate().denials(Need::LOCAL_DATA).map(|denial| denial.to_string()));
     if reactor.link.reader.has_met_corruption() {
         errors.push(
             "a read has met damage in this member's database; see docs/incidents/corruption.md#repair"

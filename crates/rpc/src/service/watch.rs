@@ -15,7 +15,7 @@ use mvcc::{Event, EventKind};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-use super::{Direction, Next, Result, decode, standby, stream_failed};
+use super::{Direction, Next, Result, decode, gate, stream_failed};
 use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{ReactorState, ReadOp};
@@ -106,7 +106,7 @@ impl WatchStream {
         if !matches!(request, RequestUnion::CreateRequest(_)) {
             return Ok(false);
         }
-        match standby::must_catch_up(reactor, call, &[]) {
+        match gate::must_catch_up(reactor, call, &[]) {
             Ok(must_catch_up) => {
                 Ok(must_catch_up || reactor.users.is_behind_token(call.credentials))
             }

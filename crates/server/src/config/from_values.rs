@@ -42,6 +42,7 @@ macro_rules! conversions {
                     tracing: None,
                     feature_gates: FeatureGates::default(),
                     git_sha: crate::GIT_SHA.to_owned(),
+                    extra: settings::ExtraSettings::from_values(values),
                 };
                 $(config.$side.$tls_field = values.get(&table::$tls_setting);)*
                 config.record_implicit_peer_urls(values);

@@ -1,21 +1,23 @@
-//! The options of a member that [`Config`](crate::Config) does not have.
+//! The options of a member that [`Config`] does not have.
 
 use rpc::DebugEndpoints;
 use settings::ExtraSettings;
+
+use crate::Config;
 
 /// Further options for [`Member::try_launch`](crate::Member::try_launch). The defaults are those of
 /// the `etcd` binary.
 #[derive(Clone, Debug, Default)]
 pub struct LaunchOptions {
     pub(crate) debug_endpoints: DebugEndpoints,
-    pub(crate) extra_settings: ExtraSettings,
+    pub(crate) extra_settings: Option<ExtraSettings>,
     pub(crate) reports_to_systemd: bool,
     /// Whether the member reserves little disk space and address space, as those of tests do.
     pub(crate) has_small_files: bool,
 }
 
 impl LaunchOptions {
-    /// The settings that [`Config`](crate::Config) has no field for.
+    /// The settings that [`Config`] has no field for.
     ///
     /// ```
     /// use server::LaunchOptions;
@@ -26,7 +28,13 @@ impl LaunchOptions {
     /// ```
     #[must_use]
     pub fn with_extra_settings(self, extra_settings: ExtraSettings) -> Self {
-        Self { extra_settings, ..self }
+        Self { extra_settings: Some(extra_settings), ..self }
+    }
+
+    /// The whole configuration of a member that starts with these options.
+    pub(crate) fn complete(&self, config: &Config) -> Config {
+        let extra = self.extra_settings.as_ref().unwrap_or(&config.extra).clone();
+        Config { extra, ..config.clone() }.with_defaults()
     }
 
     /// The options of the endpoints under `/debug` that etcd does not have.

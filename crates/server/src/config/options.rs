@@ -8,7 +8,6 @@ use cluster::Version;
 use datadir::boot;
 use platform::{Clock, OsClock, Resources};
 use rpc::{Limits, Login, LoginOptions, RangeMemory, RequestIds, SERVER_REACTOR};
-use settings::ExtraSettings;
 
 pub(crate) use self::apply_settings::apply_settings;
 use crate::{Config, LaunchError, LaunchOptions};
@@ -72,7 +71,6 @@ pub(crate) fn auth_settings(config: &Config) -> Result<Login, LaunchError> {
 /// The options of the replica, which runs Raft.
 pub(crate) fn replica(
     config: &Config,
-    extra_settings: &ExtraSettings,
     resources: Resources,
     member_id: u64,
     leases: lease::Reader,
@@ -83,8 +81,8 @@ pub(crate) fn replica(
         id: member_id,
         tick,
         election_ticks: config.election_ticks() as u32,
-        leader_priority: extra_settings.leader_priority(),
-        hands_over_when_slow: extra_settings.slow_leader_transfer(),
+        leader_priority: config.extra.leader_priority(),
+        hands_over_when_slow: config.extra.slow_leader_transfer(),
         pre_vote: config.pre_vote,
         change_ticks: config.timeouts().request_ticks(tick),
         catchup_entries: config.snapshot_catchup_entries,
@@ -132,8 +130,8 @@ fn backend(config: &Config) -> backend::Options {
     }
 }
 
-fn learner_space(config: &Config, extra_settings: &ExtraSettings) -> apply::LearnerSpace {
-    if extra_settings.standby() {
+fn learner_space(config: &Config) -> apply::LearnerSpace {
+    if config.extra.standby() {
         apply::LearnerSpace::FallsBehind
     } else if config.self_heal {
         apply::LearnerSpace::IgnoresQuota
@@ -148,14 +146,13 @@ pub(crate) fn apply(
     settings: apply::Settings,
     resources: Resources,
     member_id: u64,
-    extra_settings: &ExtraSettings,
     cluster_version: Version,
     clock: OsClock,
 ) -> apply::Options {
     apply::Options {
         member_id,
         settings,
-        learner_space: learner_space(config, extra_settings),
+        learner_space: learner_space(config),
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,
@@ -185,11 +182,7 @@ pub(crate) fn apply(
 }
 
 /// The limits of the RPC layer, shared by all its threads.
-pub(crate) fn client_limits(
-    config: &Config,
-    extra_settings: &ExtraSettings,
-    resources: Resources,
-) -> Limits {
+pub(crate) fn client_limits(config: &Config, resources: Resources) -> Limits {
     let limits = Limits {
         max_request_bytes: config.max_request_bytes,
         max_txn_ops: config.max_txn_ops,
@@ -212,7 +205,7 @@ pub(crate) fn client_limits(
         stop_grpc_service_on_defrag: config.feature_gates.stop_grpc_service_on_defrag,
         priority_request: config.feature_gates.priority_request,
         drain_timeout: config.request_timeout(),
-        extra: extra_settings.clone(),
+        extra: config.extra.clone(),
         ..Limits::default()
     };
     fit_into_memory(limits, resources)
@@ -282,7 +275,7 @@ mod tests {
     fn a_shutdown_waits_as_long_as_an_open_call_may_take() {
         for (election_ms, seconds) in [(1000, 7), (10_000, 25)] {
             let config = Config { election_ms, ..Config::default() };
-            let limits = client_limits(&config, &ExtraSettings::default(), host(1, None));
+            let limits = client_limits(&config, host(1, None));
             let times = [limits.request_timeout(), limits.drain_timeout];
             assert_eq!(times, [Duration::from_secs(seconds); 2]);
         }

@@ -3,7 +3,6 @@
 use cluster::{InitialCluster, InitialError, Names};
 use platform::fs::{self, Writable};
 use platform::{Disk as _, OsDisk};
-use settings::ExtraSettings;
 
 use super::options;
 use super::security::Security;
@@ -16,14 +15,14 @@ impl Config {
     /// WAL yet. Logs the same warnings as startup, and returns all errors that would prevent it.
     #[must_use]
     pub fn preflight(&self, options: &LaunchOptions) -> Vec<LaunchError> {
-        let config = self.clone().with_defaults().without_auto_tls();
+        let config = options.complete(self).without_auto_tls();
         let uses_initial_cluster =
-            config.is_first_start() && config.discovery.is_none() && !options.extra_settings.join();
+            config.is_first_start() && config.discovery.is_none() && !config.extra.join();
         let errors = [
-            VersionPin::read(&options.extra_settings).err().map(LaunchError::Unsupported),
-            config.check_join(&options.extra_settings).err(),
-            options::apply_settings(&config, &options.extra_settings).err(),
-            Self::check_standby(&options.extra_settings).err(),
+            VersionPin::read(&config.extra).err().map(LaunchError::Unsupported),
+            config.check_join().err(),
+            options::apply_settings(&config).err(),
+            config.check_standby().err(),
             self.check_enforcement().and_then(|()| Security::load(&config)).err(),
             options::auth_settings(&config).err(),
             config.check_nesting().and_then(|()| config.check_data_writable()).err(),
@@ -68,16 +67,16 @@ impl Config {
     }
 
     /// Rejects `--join` without self-healing, which carries it out.
-    pub(crate) fn check_join(&self, extra_settings: &ExtraSettings) -> Result<(), LaunchError> {
-        if extra_settings.join() && (!self.self_heal || extra_settings.self_heal_dry_run()) {
+    pub(crate) fn check_join(&self) -> Result<(), LaunchError> {
+        if self.extra.join() && (!self.self_heal || self.extra.self_heal_dry_run()) {
             let text = "--join needs --self-heal, without --self-heal-dry-run";
             return Err(LaunchError::Unsupported(text.to_owned()));
         }
         Ok(())
     }
 
-    pub(crate) fn check_standby(extra_settings: &ExtraSettings) -> Result<(), LaunchError> {
-        if extra_settings.standby_max_staleness().as_millis() < 100 {
+    pub(crate) fn check_standby(&self) -> Result<(), LaunchError> {
+        if self.extra.standby_max_staleness().as_millis() < 100 {
             let text = "--standby-max-staleness must be at least 100ms; choose several round trips to the first site";
             return Err(LaunchError::Unsupported(text.to_owned()));
         }

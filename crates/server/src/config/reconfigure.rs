@@ -21,7 +21,6 @@ pub(crate) use files::StartupPipes;
 #[derive(Clone, Debug)]
 pub struct Reconfigurer {
     pub(crate) config: Config,
-    pub(crate) extra_settings: ExtraSettings,
     pub(crate) security: Security,
     pub(crate) resources: platform::Resources,
     pub(crate) pipes: StartupPipes,
@@ -41,7 +40,7 @@ impl Reconfigurer {
     /// If a file cannot be used or is not a regular file, or TLS or certificate verification would
     /// be turned on or off. Nothing changes then.
     pub fn reconfigure(&mut self, requested: &Config) -> Result<(), String> {
-        self.reconfigure_with(requested, &self.extra_settings.clone())
+        self.reconfigure_with(requested, &self.config.extra.clone())
     }
 
     /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the
@@ -54,16 +53,14 @@ impl Reconfigurer {
         requested: &Config,
         extra_settings: &ExtraSettings,
     ) -> Result<(), String> {
-        let config = self.preview(requested)?;
-        let apply_settings =
-            options::apply_settings(&config, extra_settings).map_err(|err| err.to_string())?;
+        let mut config = self.preview(requested)?;
+        config.extra.take_changeable(extra_settings);
+        let apply_settings = options::apply_settings(&config).map_err(|err| err.to_string())?;
         if tls_files_differ(&self.config, &config) {
             self.pipes.check_change(&self.config, &config, self.security.clients.is_some())?;
             self.security.replace(&config).map_err(|err| err.to_string())?;
         }
-        self.extra_settings.take_changeable(extra_settings);
-        let limits =
-            Arc::new(options::client_limits(&config, &self.extra_settings, self.resources));
+        let limits = Arc::new(options::client_limits(&config, self.resources));
         self.metrics.server_quota_backend_bytes.set(limits.quota_bytes);
         for inbox in self.inboxes.iter() {
             inbox.push(ReactorMessage::Limits(Arc::clone(&limits)));
@@ -99,7 +96,7 @@ impl Reconfigurer {
     /// The extra settings that the member runs with.
     #[must_use]
     pub fn extra_settings(&self) -> &ExtraSettings {
-        &self.extra_settings
+        &self.config.extra
     }
 
     /// The size of the database in bytes, which the quota limits.

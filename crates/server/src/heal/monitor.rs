@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::alarm_request::AlarmAction;
-use audit::successor::is_replaced;
+use audit::replacement::is_replaced;
 use audit::{Audit, Healing, Verdict, View};
 use cluster::{Cluster, hex};
 use datadir::boot::Start;
@@ -57,7 +57,7 @@ impl Healer {
         record: &Arc<HealRecord>,
         start_mode: &Start,
     ) -> Result<Self, LaunchError> {
-        let Shared { config, extra_settings, .. } = *shared;
+        let Shared { config, .. } = *shared;
         let files = config.files();
         let monitor = Monitor::new(files.clone(), record.is_dry_run, start_mode);
         let monitor = monitor.map_err(|err| super::disk_error(&files, err))?;
@@ -68,7 +68,7 @@ impl Healer {
             requests: Arc::clone(requests),
             record: Arc::clone(record),
             querier: PeerQuerier::new(&requests.tls, config.timeouts().short_request()),
-            join_incarnation: extra_settings.join().then(|| extra_settings.join_incarnation()),
+            join_incarnation: config.extra.join().then(|| config.extra.join_incarnation()),
             was_rejected_as_removed: false,
             has_journal_failed: false,
             words: config.words(),
@@ -98,7 +98,7 @@ impl Healer {
     pub(crate) async fn on_removed(&mut self) {
         let local_cluster = self.requests.state.cluster();
         let querier = &self.querier;
-        // This order ensures that a successor added between the two responses is not missed.
+        // This order ensures that a replacement added between the two responses is not missed.
         let shows_replacement = async |url: &String| {
             let report = querier.fetch_report(url).await;
             if report.is_some_and(|report| report.keeps_place_of(&local_cluster)) {

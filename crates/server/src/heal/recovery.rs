@@ -1,5 +1,5 @@
 //! Runs startup recovery ([`StartupRecovery`]) for a member without usable data. The client ports
-//! stay closed meanwhile.
+//! stay closed, unless it has to wait: then a [`Lobby`] says why.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,27 +10,30 @@ use daemon::log::List;
 use datadir::boot::{ForceFlag, Start};
 use datadir::survey::{Access, Locked, Refusal};
 use datadir::{DataDir, StateFile};
+use gate::Wait;
 use heal::{Blocker, HealFiles, Join, Precheck, Round, StartupConfig, StartupRecovery, Step};
 use platform::{Clock, Disk, File, OsClock, OsDisk, Throttle, fs};
-use settings::ExtraSettings;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use transport::{Declined, Donor, Tls};
+use transport::{Declined, Donor};
 
 use super::donor::DataSnapshot;
 use super::peer_query::{HEALING_MESSAGE, HashTarget, PeerQuerier, QueryResults};
 use super::{disk_error, log_repaired_pages};
+use crate::config::security::Security;
 use crate::peers::http_client::{JOINING_MESSAGE, NO_DATA_MESSAGE};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
+use crate::ports::lobby::Lobby;
+use crate::ports::open_lobby;
 use crate::ports::peer_port::PeerPort;
 use crate::ports::probe_port::ProbePort;
 use crate::shared::spawn::{join, new_runtime};
+use crate::shared::start_report::StartReport;
 use crate::start::data_dir::lock;
 use crate::start::failure::StartFailure;
-use crate::start::systemd_report::StartReport;
 use crate::start::{discovery, old_peers, resolve};
 use crate::{Config, LaunchError};
 
@@ -56,12 +59,12 @@ struct IncomingRequest {
 /// Returns how the member starts. Blocks until it is safe to start.
 pub(super) fn admit(
     config: &Config,
-    extra_settings: &ExtraSettings,
-    tls: &Tls,
+    security: &Security,
     files: &DataDir<OsDisk>,
     report: &StartReport,
     force_flag: ForceFlag,
 ) -> Result<Start, StartFailure> {
+    let tls = &security.peers;
     report.working("self-heal: checking the data directory");
     let to_launch_error = |err| disk_error(files, err);
     let try_lock = || Ok(files.try_lock(Access::Write)?);
@@ -88,14 +91,13 @@ pub(super) fn admit(
     }
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
-    let _probes = if extra_settings.join() { Some(ProbePort::open(config)?) } else { None };
+    let _probes = if config.extra.join() { Some(ProbePort::open(config)?) } else { None };
     let has_journal =
         OsDisk.exists(&files.state_path(StateFile::Journal)).map_err(to_launch_error)?;
-    let mut recovery =
-        StartupRecovery::new(&locked, local_member_info(config, extra_settings, has_journal)?)
-            .map_err(to_launch_error)?;
-    if extra_settings.join() {
-        recovery = recovery.with_join(join_options(config, extra_settings));
+    let mut recovery = StartupRecovery::new(&locked, local_member_info(config, has_journal)?)
+        .map_err(to_launch_error)?;
+    if config.extra.join() {
+        recovery = recovery.with_join(join_options(config));
     }
     let cluster_id = recovery.cluster_id();
     let unavailable_message = match cluster_id {
@@ -146,7 +148,7 @@ pub(super) fn admit(
             runtime,
             started_at: Instant::now(),
         }
-        .run(incoming)
+        .run(incoming, || open_lobby(config, security, report).ok())
     };
     let start_mode = on_scoped_thread(run_recovery);
     stopper.stop();
@@ -171,11 +173,7 @@ fn on_scoped_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn local_member_info(
-    config: &Config,
-    extra_settings: &ExtraSettings,
-    has_journal: bool,
-) -> Result<StartupConfig, LaunchError> {
+fn local_member_info(config: &Config, has_journal: bool) -> Result<StartupConfig, LaunchError> {
     let mut peer_urls: Vec<_> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let mut other_members: Vec<Member> = Vec::new();
@@ -197,14 +195,14 @@ fn local_member_info(
         name: config.name.clone(),
         peer_urls,
         is_founder: !config.initial_cluster_existing,
-        is_standby: extra_settings.standby(),
+        is_standby: config.extra.standby(),
         others: other_members,
         max_learners: config.max_learners,
         patience: 2 * config.timeouts().short_request(),
     })
 }
 
-fn join_options(config: &Config, extra_settings: &ExtraSettings) -> Join {
+fn join_options(config: &Config) -> Join {
     let initial = InitialCluster::parse(&config.initial_cluster);
     let is_in_initial_cluster =
         initial.is_ok_and(|initial| initial.verify_join(&config.name).is_ok());
@@ -212,7 +210,7 @@ fn join_options(config: &Config, extra_settings: &ExtraSettings) -> Join {
     let has_custom_token =
         config.discovery.is_none() && *token != Config::default().initial_cluster_token;
     Join {
-        incarnation: extra_settings.join_incarnation(),
+        incarnation: config.extra.join_incarnation(),
         is_wanted: is_in_initial_cluster || config.discovery.is_some(),
         seed: OsClock::new().unix_time().as_nanos() as u64,
         token: if has_custom_token { Some(token.clone()) } else { None },
@@ -240,7 +238,13 @@ struct RecoveryLoop<'a> {
 }
 
 impl RecoveryLoop<'_> {
-    fn run(mut self, mut incoming: mpsc::Receiver<IncomingRequest>) -> Result<Start, StartFailure> {
+    /// `open_lobby` fails if a client port is taken, which the start reports.
+    fn run(
+        mut self,
+        mut incoming: mpsc::Receiver<IncomingRequest>,
+        open_lobby: impl Fn() -> Option<Lobby>,
+    ) -> Result<Start, StartFailure> {
+        let mut lobby = None;
         let files = self.files;
         let report = self.report;
         let to_launch_error = |err| disk_error(files, err);
@@ -286,7 +290,11 @@ impl RecoveryLoop<'_> {
                     match blocker {
                         // A restart would reset the backoff.
                         Blocker::Pause => report.working(&format!("self-heal: {reason}")),
-                        _ => report.waiting(&format!("self-heal: {reason}")),
+                        _ => report.waiting(wait_of(blocker), &format!("self-heal: {reason}")),
+                    }
+                    // A closed port is the quickest way to send clients to another member.
+                    if responses.elapsed >= self.querier.peer_client.timeout {
+                        lobby.get_or_insert_with(&open_lobby);
                     }
                     // The first requests from peers may take a moment to arrive.
                     let is_in_grace_period =
@@ -372,9 +380,20 @@ impl RecoveryLoop<'_> {
     }
 }
 
+fn wait_of(blocker: Blocker) -> Wait {
+    match blocker {
+        Blocker::OtherHistory
+        | Blocker::MajorityInDoubt
+        | Blocker::Unproven
+        | Blocker::Restored => Wait::KeepsData,
+        Blocker::Unanswered | Blocker::NoQuorum | Blocker::NoQuorumToJoin => Wait::Quorum,
+        _ => Wait::Healing,
+    }
+}
+
 fn log_start_mode(start_mode: &Start) {
     match start_mode {
-        Start::Successor(cluster) => {
+        Start::Replacement(cluster) => {
             let description = if cluster.is_local_learner() {
                 "returning as a learner"
             } else {

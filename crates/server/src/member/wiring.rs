@@ -159,18 +159,11 @@ impl LaunchContext<'_> {
             let others = plan.members.iter().filter(|member| member.id != loaded.member_id);
             loaded.peers = others.map(|member| (member.id, member.peer_urls.clone())).collect();
         }
-        let extra_settings = &self.options.extra_settings;
-        if !extra_settings.standby() {
+        if !self.config.extra.standby() {
             return None;
         }
         let failover_detector = Arc::clone(failover_detector);
-        Some(standby::Tasks::new(
-            &self.config,
-            extra_settings,
-            cluster_id,
-            failover,
-            failover_detector,
-        ))
+        Some(standby::Tasks::new(&self.config, cluster_id, failover, failover_detector))
     }
 
     fn start_peers(
@@ -235,7 +228,7 @@ impl Disks {
         let guarded_disk = || Layered::new(SystemDisk::default(), guard.clone());
         let wal = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));
-        let v2_stage = options.extra_settings.v2_deprecation();
+        let v2_stage = config.extra.v2_deprecation();
         let options = options::boot(config, options);
         let peers = PeerAccess { tls: &security.peers, port, report };
         let loaded =

@@ -9,6 +9,7 @@ use tracing::info;
 
 use super::connection_limit::{ConnectionLimit, ConnectionLimits};
 use super::listener::{Listener, Stopper, accept_loop};
+use super::lobby::{Guest, Lobby};
 use crate::config::security::Security;
 use crate::shared::Shared;
 use crate::shared::notices::Notices;
@@ -20,19 +21,19 @@ use crate::{Config, LaunchError, Url};
 #[derive(Debug)]
 pub(crate) struct ClientPorts {
     /// These are served once the member is ready, and with `--standby` from the start.
-    clients: Vec<(Listener, Protocols)>,
+    pub(super) clients: Arc<[(Listener, Protocols)]>,
     /// These are served immediately, because liveness probes must succeed even while the member
     /// waits for its peers.
-    metrics: Vec<(Listener, Protocols)>,
+    metrics: Arc<[(Listener, Protocols)]>,
 }
 
 /// What is served at an address, and whether in plain text or over TLS. Both are possible, if there
 /// are URLs of both kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Protocols {
+pub(super) struct Protocols {
     port: Port,
-    is_plaintext: bool,
-    is_secure: bool,
+    pub(super) is_plaintext: bool,
+    pub(super) is_secure: bool,
 }
 
 impl Protocols {
@@ -48,20 +49,15 @@ impl ClientPorts {
             "listen-client-urls" = ?List::new(&config.listen_client_urls),
             "configuring client listeners"
         );
-        let clients = client_ports(&config.listen_client_urls, &config.listen_client_http_urls)?;
-        let reuse_port = config.socket_reuse_port;
-        let bind =
-            |(url, protocols)| Ok::<_, LaunchError>((Listener::bind(url, reuse_port)?, protocols));
-        let clients = clients.into_iter().map(bind).collect::<Result<_, _>>()?;
         let metrics = config.listen_metrics_urls.iter();
-        let metrics = metrics.map(|url| bind((url, Protocols::new(url, Port::Metrics))));
-        Ok(Self { clients, metrics: metrics.collect::<Result<_, _>>()? })
+        let metrics = metrics.map(|url| (url, Protocols::new(url, Port::Metrics)));
+        Ok(Self { clients: bind_clients(config)?, metrics: bind_all(metrics, config)? })
     }
 
     /// The addresses of all listeners: first those of `--listen-client-urls`, last those for
     /// metrics.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        self.clients.iter().chain(&self.metrics).map(|(listener, _)| listener.address()).collect()
+        self.clients.iter().chain(&*self.metrics).map(|(listener, _)| listener.address()).collect()
     }
 
     /// Starts the acceptor for clients, which serves once the member is ready, and the acceptor
@@ -72,6 +68,7 @@ impl ClientPorts {
         security: &Security,
         limits: &ConnectionLimits,
         stopper: &Stopper,
+        mut lobby: Lobby,
     ) -> Result<Vec<JoinHandle<()>>, LaunchError> {
         let acceptor = |listeners, limit: &ConnectionLimit, tls: &Option<tls::Acceptor>| Acceptor {
             listeners,
@@ -89,20 +86,20 @@ impl ClientPorts {
             clients.listeners.iter().map(|(listener, protocols)| (listener.address(), *protocols));
         let ports: Vec<_> = ports.collect();
         let announce = move || announce_ready(&readiness, &notices, &ports);
-        let mut threads = if shared.extra_settings.standby() {
+        let mut threads = if shared.config.extra.standby() {
             // A failover must reach a standby that cannot become ready. The RPC layer rejects other
             // requests until then.
             let announce = move || {
                 announce();
             };
             vec![
-                start_thread("acceptor", move || clients.accept())?,
+                start_thread("acceptor", move || clients.accept(lobby.close()))?,
                 start_thread("announcer", announce)?,
             ]
         } else {
             let serve_clients = move || {
                 if announce() {
-                    clients.accept();
+                    clients.accept(lobby.close());
                 }
             };
             vec![start_thread("acceptor", serve_clients)?]
@@ -112,6 +109,18 @@ impl ClientPorts {
         }
         Ok(threads)
     }
+}
+
+pub(super) fn bind_clients(config: &Config) -> Result<Arc<[(Listener, Protocols)]>, LaunchError> {
+    bind_all(client_ports(&config.listen_client_urls, &config.listen_client_http_urls)?, config)
+}
+
+fn bind_all<'a>(
+    urls: impl IntoIterator<Item = (&'a Url, Protocols)>,
+    config: &Config,
+) -> Result<Arc<[(Listener, Protocols)]>, LaunchError> {
+    let bind = |(url, protocols)| Ok((Listener::bind(url, config.socket_reuse_port)?, protocols));
+    urls.into_iter().map(bind).collect()
 }
 
 /// Waits until the member is ready, and reports that. Returns false if it stops before.
@@ -172,7 +181,7 @@ fn client_ports<'a>(
 /// Accepts client connections and distributes them round robin across the reactors.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
-    listeners: Vec<(Listener, Protocols)>,
+    listeners: Arc<[(Listener, Protocols)]>,
     limit: ConnectionLimit,
     /// Set if a listener speaks TLS.
     tls: Option<tls::Acceptor>,
@@ -183,16 +192,17 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     /// Serves metrics until it is stopped.
     pub(crate) fn serve_metrics(self) {
-        for (listener, protocols) in &self.listeners {
+        for (listener, protocols) in &*self.listeners {
             let scheme = if protocols.is_secure { "https" } else { "http" };
             info!(address = format!("{scheme}://{}", listener.address()), "serving metrics");
         }
-        self.accept();
+        self.accept(Vec::new());
     }
 
-    fn accept(self) {
+    /// Dispatches the connections that have waited, and then new ones.
+    fn accept(self, waiting: Vec<Guest>) {
         let mut inboxes = self.inboxes.iter().cycle();
-        let dispatch = |socket: Socket, permit: ConnectionPermit, protocols: Protocols| {
+        let mut dispatch = |socket: Socket, permit: ConnectionPermit, protocols: Protocols| {
             let Some(inbox) = inboxes.next() else { return };
             inbox.push(match &self.tls {
                 Some(acceptor) if protocols.is_secure => {
@@ -205,6 +215,9 @@ impl Acceptor {
                 _ => ReactorMessage::Socket(socket, permit, protocols.port),
             });
         };
+        for (socket, permit, protocols) in waiting {
+            dispatch(socket, permit, protocols);
+        }
         accept_loop(&self.listeners, &self.limit, &self.stopper, dispatch);
     }
 }

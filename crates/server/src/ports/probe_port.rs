@@ -70,10 +70,15 @@ fn respond(mut stream: &TcpStream) -> io::Result<()> {
         "/livez" => ("200 OK", "ok\n"),
         _ => ("503 Service Unavailable", "this member waits to join or to heal; see its log\n"),
     };
+    stream.write_all(response(status, body).as_bytes())
+}
+
+/// The only response on a connection.
+pub(super) fn response(status: &str, body: &str) -> String {
     let length = body.len();
     let headers =
         format!("Content-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close");
-    stream.write_all(format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").as_bytes())
+    format!("HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}")
 }
 
 /// Returns the path of a request, without the query. It reads all headers, since closing a socket

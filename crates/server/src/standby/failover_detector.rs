@@ -95,7 +95,7 @@ impl SharedDetector {
         let local_cluster = state.cluster();
         let mut failover_detector = self.lock();
         let result = call(&mut failover_detector, &local_cluster);
-        state.set_superseded(failover_detector.is_superseded(&local_cluster));
+        state.set_fenced(failover_detector.is_fenced(&local_cluster));
         result
     }
 
@@ -156,9 +156,9 @@ impl Reporter {
             gauge.set(i64::from(successor_id.is_some()));
         }
         if let Some(successor_id) = successor_id {
-            let is_superseded = state.is_superseded();
-            if self.throttle.is_due_for((successor_id, is_superseded), uptime()) {
-                log_successor(successor_id, is_superseded);
+            let is_fenced = state.is_fenced();
+            if self.throttle.is_due_for((successor_id, is_fenced), uptime()) {
+                log_successor(successor_id, is_fenced);
             }
         } else if let Some((previous, _)) = self.throttle.reset() {
             info!("successor-cluster-id" = hex(previous), "standby: the takeover was undone");
@@ -188,9 +188,9 @@ fn register_gauge(metrics: &Metrics) -> IntGauge {
     gauge
 }
 
-fn log_successor(id: u64, is_superseded: bool) {
+fn log_successor(id: u64, is_fenced: bool) {
     let successor = hex(id);
-    if is_superseded {
+    if is_fenced {
         error!(
             "successor-cluster-id" = successor,
             advice = "list the lost writes with `etcdctl standby lost`. Then move this member's data directory away, and add it to the new cluster. To keep the old cluster instead, stop the new one, delete member/successor in each data directory, and restart; see docs/operate/standby.md#failback-when-the-primary-site-returns",

@@ -20,12 +20,12 @@ use transport::{Call, Declined, STARTING_HEADER, Tls};
 use super::data_dir::lock;
 use super::failure::StartFailure;
 use super::peer_access::PeerAccess;
-use super::systemd_report::StartReport;
 use crate::peers::hedging::hedged_request;
 use crate::peers::http_client::{PeerHttpClient, read_members};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::peer_port::PeerPort;
 use crate::shared::spawn::new_runtime;
+use crate::shared::start_report::StartReport;
 use crate::{Config, LaunchError};
 
 /// The time between two queries of a silent peer. The transport dials as often.

@@ -34,7 +34,7 @@ pub(super) fn check_restart(
     peers: PeerAccess<'_>,
 ) -> Result<(), LaunchError> {
     info!(advice = "this member waits until a majority of the voters runs", "{WAITING}");
-    peers.report.waiting(WAITING);
+    peers.report.waiting(gate::Wait::Quorum, WAITING);
     let local_id = cluster.local_id();
     let decline = |socket, tls: Option<Tls>, calls: mpsc::Sender<News>| async move {
         let request = transport::decline_or_donate(socket, tls.as_ref(), WAITING, None).await;

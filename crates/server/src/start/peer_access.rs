@@ -3,10 +3,10 @@
 use tokio::sync::mpsc;
 use transport::{Socket, Tls};
 
-use super::systemd_report::StartReport;
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::peer_port::PeerPort;
 use crate::shared::spawn::new_runtime;
+use crate::shared::start_report::StartReport;
 use crate::{Config, LaunchError};
 
 /// How many requests of peers are queued. Each peer repeats its own.

@@ -60,7 +60,7 @@ pub(crate) fn restore<D: Disk>(
     data_check: DataCheck,
     version_pin: VersionPin,
 ) -> Result<Restored<D>, StartFailure> {
-    let Shared { config, extra_settings, resources, clock, .. } = *shared;
+    let Shared { config, resources, clock, .. } = *shared;
     let identity_check = IdentityCheck::for_start(&loaded, start_mode);
     let missed_members = MissedMembers::for_start(&loaded);
     let Loaded { member_id, cluster, backend, mut storage, boot, peers, .. } = loaded;
@@ -71,15 +71,8 @@ pub(crate) fn restore<D: Disk>(
     let first_version = if boot.is_alone() { version_pin.highest() } else { Version::CLUSTER_MIN };
     let saved_index =
         index_cache::load(&config.files(), start_mode, &cluster, &mut storage.committer);
-    let apply_options = options::apply(
-        config,
-        settings,
-        resources,
-        member_id,
-        extra_settings,
-        first_version,
-        clock,
-    );
+    let apply_options =
+        options::apply(config, settings, resources, member_id, first_version, clock);
     let (mut applier, hub) = Applier::restore_with(
         backend,
         saved_index,
@@ -107,8 +100,7 @@ pub(crate) fn restore<D: Disk>(
             }
         })?;
     announce::quota(config);
-    let options =
-        options::replica(config, extra_settings, resources, member_id, applier.leases(), clock);
+    let options = options::replica(config, resources, member_id, applier.leases(), clock);
     let wal_dir = files.wal_dir.clone();
     let replica = Replica::new(options, boot).map_err(|source| LaunchError::Boot {
         wal_dir: wal_dir.clone(),

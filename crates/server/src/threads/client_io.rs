@@ -31,11 +31,7 @@ pub(crate) fn start(
         reader,
         leases,
         state: Arc::clone(&shared.state),
-        limits: Arc::new(options::client_limits(
-            shared.config,
-            shared.extra_settings,
-            shared.resources,
-        )),
+        limits: Arc::new(options::client_limits(shared.config, shared.resources)),
         metrics: Arc::clone(&shared.metrics),
         tracer,
         activity: Arc::new(Activity::new(access_log)),

@@ -168,7 +168,7 @@ struct Consensus<C> {
     election_ticks: u32,
     /// Whether to fast-forward the initial election ticks once peers are connected.
     should_advance_ticks: bool,
-    /// Whether a leader that stops waits for its successor.
+    /// Whether a leader that stops waits for its transferee.
     awaits_transfer: Arc<AtomicBool>,
     state: Arc<State>,
     metrics: Arc<Metrics>,
@@ -327,7 +327,7 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
-    /// Until when a leader that stops now waits for its successor.
+    /// Until when a leader that stops now waits for its transferee.
     fn stop_deadline(&self) -> Duration {
         let awaits_transfer = self.awaits_transfer.load(Ordering::Relaxed);
         self.clock.monotonic() + self.tick * if awaits_transfer { self.election_ticks } else { 0 }

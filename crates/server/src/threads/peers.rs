@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use api::http::PeerEndpoint;
 use apply::Applier;
 use bytes::Bytes;
 use datadir::DataDir;
@@ -15,7 +16,10 @@ use replica::Event;
 use rpc::{AccessLog, ForwardedRequest, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
-use transport::{Donor, MinThroughput, Owner, Request, Tls, Transport};
+use transport::{
+    AWAITS_REDUNDANCY_HEADER, DATA_HEADER, Donor, MAX_LEARNERS_HEADER, MinThroughput, Owner,
+    Request, STANDBY_HEADER, SUCCESSOR_HEADER, Tls, Transport,
+};
 use wal::snap::Snapshotter;
 
 use crate::LaunchError;
@@ -76,7 +80,7 @@ pub(crate) fn start<D: Disk>(
     let redundancy = redundancy::run(
         Arc::clone(&requests),
         Arc::downgrade(&transport),
-        shared.extra_settings.standby(),
+        shared.config.extra.standby(),
     );
     let defrag_state = shared.defrag_state.subscribe();
     transport.handle().spawn(nospace_cause::run(Arc::clone(&requests), defrag_state));
@@ -221,17 +225,37 @@ impl Owner for EventReceiver {
         true
     }
 
-    fn history(&self) -> Option<oneshot::Receiver<String>> {
+    fn page(&self, endpoint: PeerEndpoint) -> Option<oneshot::Receiver<String>> {
+        // The other member may have given up before the reply is sent.
+        let (reply, receiver) = oneshot::channel();
+        if endpoint == PeerEndpoint::DefragSlot {
+            let _ = reply.send(self.defrag_coordinator.report_body()?);
+            return Some(receiver);
+        }
         let record = self.self_heal.clone()?;
         let requests = Arc::clone(&self.requests);
-        let (reply, receiver) = oneshot::channel();
         tokio::spawn(async move {
             if let Some(report) = requests.self_heal_report(&record).await {
-                // The other member may have given up.
                 let _ = reply.send(report.to_json());
             }
         });
         Some(receiver)
+    }
+
+    fn headers(&self, endpoint: PeerEndpoint) -> Vec<(&'static str, String)> {
+        if endpoint == PeerEndpoint::Members {
+            let successor = self.failover_detector.lock().successor_id();
+            return Vec::from_iter(successor.map(|id| (SUCCESSOR_HEADER, cluster::hex(id))));
+        }
+        let awaits_redundancy = *self.requests.state.redundancy().borrow() == Redundancy::Awaited;
+        let standing = self.requests.audit.summary.read().standing;
+        let headers = [
+            (MAX_LEARNERS_HEADER, Some(self.max_learners.to_string())),
+            (STANDBY_HEADER, self.standby.as_ref().and_then(|it| it.contact().to_header())),
+            (DATA_HEADER, standing.to_header().map(str::to_owned)),
+            (AWAITS_REDUNDANCY_HEADER, awaits_redundancy.then(|| true.to_string())),
+        ];
+        headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 
     fn introduction(&self) -> Bytes {
@@ -241,14 +265,21 @@ impl Owner for EventReceiver {
 
     fn admits(&self, from: u64, introduction: &[u8]) -> bool {
         let local_id = self.requests.state.member_id;
-        let has_same_origin = self.origin_check.admits(local_id, from, introduction);
+        let mut is_admitted = self.origin_check.admits(local_id, from, introduction);
         if let Some(record) = self.active_heal_record()
             && !record.history.lock().admits(introduction)
         {
             record.rejected_peer.store(from, Ordering::Relaxed);
-            return false;
+            is_admitted = false;
         }
-        has_same_origin
+        if !is_admitted {
+            self.met_other_cluster();
+        }
+        is_admitted
+    }
+
+    fn met_other_cluster(&self) {
+        self.requests.state.set_met_other_cluster();
     }
 
     fn called(&self, peer: u64, urls: Vec<String>) {
@@ -295,32 +326,8 @@ impl Owner for EventReceiver {
         Some(Arc::new(RunningMember(Arc::clone(&self.requests))))
     }
 
-    fn defrag_slot(&self) -> Option<String> {
-        self.defrag_coordinator.report_body()
-    }
-
-    fn max_learners(&self) -> Option<usize> {
-        Some(self.max_learners)
-    }
-
-    fn data_standing(&self) -> Option<&'static str> {
-        self.requests.audit.summary.read().standing.to_header()
-    }
-
-    fn standby(&self) -> Option<String> {
-        self.standby.as_ref()?.contact().to_header()
-    }
-
-    fn successor(&self) -> Option<u64> {
-        self.failover_detector.lock().successor_id()
-    }
-
     fn restore_report(&self) -> Option<&[u8]> {
         self.restore_report.as_deref()
-    }
-
-    fn awaits_redundancy(&self) -> bool {
-        *self.requests.state.redundancy().borrow() == Redundancy::Awaited
     }
 
     fn request(&self, request: Request) {

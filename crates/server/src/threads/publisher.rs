@@ -58,7 +58,7 @@ impl Publisher {
             metrics: Arc::clone(&shared.metrics),
             readiness: Some(Arc::clone(&shared.readiness)),
             client_urls: client_urls.map(ToString::to_string).collect(),
-            is_standby: shared.extra_settings.standby(),
+            is_standby: shared.config.extra.standby(),
             publish_timeout,
             warn_at: shared.clock.monotonic() + publish_timeout,
             compaction_meter: CompactionMeter::default(),

@@ -58,7 +58,7 @@ pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
 ) -> Result<ScrubHandle, LaunchError> {
-    let interval = shared.extra_settings.scrub_interval();
+    let interval = shared.config.extra.scrub_interval();
     let now = shared.clock.monotonic();
     let mut thread = ScrubThread {
         scrubber: Scrubber::new(interval, now),

@@ -8,8 +8,8 @@ use api::service::Rpc;
 use api::wire::Encode;
 use auth::Identity;
 use bytes::Bytes;
+use gate::Need;
 use prost::Message;
-use standby::Requirement;
 
 use super::{Clients, Lease, key_of};
 use crate::check::linearizability::Value;
@@ -86,14 +86,14 @@ pub(super) enum Op {
 
 impl Op {
     /// What the request needs of a standby. All changes count as transactions.
-    pub(super) fn need(&self) -> Requirement {
+    pub(super) fn need(&self) -> Need {
         let rpc = match self {
             Self::Get(_) | Self::SerializableGet(_) | Self::All => Rpc::KvRange,
             Self::KeepAlive(_) => Rpc::LeaseKeepAlive,
             Self::TimeToLive(_) => Rpc::LeaseTimeToLive,
             _ => Rpc::KvTxn,
         };
-        Requirement::of(rpc, matches!(self, Self::SerializableGet(_)))
+        Need::of(rpc, matches!(self, Self::SerializableGet(_)))
     }
 }
 

@@ -192,7 +192,7 @@ impl World {
             if !deleted.is_empty() {
                 self.report_violation(
                     node,
-                    format!("deletes {deleted:?} before a successor is verified"),
+                    format!("deletes {deleted:?} before a replacement is verified"),
                 );
             }
         }

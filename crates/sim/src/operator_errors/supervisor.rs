@@ -70,7 +70,7 @@ impl World {
     /// Processes the flags as the server does before it opens its files. Returns whether it forces
     /// a new cluster, or why it exits.
     pub(crate) fn read_flags(&mut self, node: usize, start: &Start) -> Result<bool, Exit> {
-        let is_replacement = matches!(start, Start::Successor(_));
+        let is_replacement = matches!(start, Start::Replacement(_));
         let initial = self.initial_cluster();
         let host = &mut self.nodes[node];
         let is_initial_member = !host.deployment.state_is_existing && !is_replacement;

@@ -8,11 +8,11 @@ use api::range::prefix_end;
 use api::service::Rpc;
 use api::{Error, etcdserverpb as pb};
 use bytes::Bytes;
+use gate::{Decision, Need};
 use mvcc::quota::{QueuePosition, QuotaDecision, QuotaReservation, Rules, Sharing, Usage, puts};
 use mvcc::{RangeArgs, Reader};
 use pb::request_op::Request;
 use prost::Message as _;
-use standby::{FilterDecision, Requirement};
 
 use crate::process::Process;
 use crate::rng::Rng;
@@ -90,7 +90,7 @@ fn send(
     reservation: Option<QuotaReservation>,
 ) -> bool {
     let id = world.next_request_id(node);
-    world.check_gate(node, Requirement::of(Rpc::KvTxn, false)) == FilterDecision::Now
+    world.check_gate(node, Need::of(Rpc::KvTxn, false)) == Decision::Serve
         && world.admit_request(node, id, op, reservation)
 }
 

@@ -6,11 +6,10 @@ use std::time::Duration;
 use backend::{Bucket, CONSISTENT_INDEX_KEY};
 use cluster::lineage::succeeds;
 use cluster::{Cluster, is_majority};
+use gate::{Decision, Denial};
 use standby::switchover::{Step, View};
 use standby::takeover::{self, Failover, Plan};
-use standby::{
-    Denial, DetectorLimits, FailoverRejection, FilterDecision, MemberEntry, Report, StandbyFiles,
-};
+use standby::{DetectorLimits, FailoverRejection, MemberEntry, Report, StandbyFiles};
 
 use super::member::POLL_INTERVAL;
 use super::{AnnouncedEndpoints, Loss, NodeInCluster, node_at, node_of_member};
@@ -135,9 +134,9 @@ impl World {
         &mut self,
         node: usize,
         max_staleness: Duration,
-        decision: FilterDecision,
+        decision: Decision,
     ) {
-        if matches!(decision, FilterDecision::Denied(_)) {
+        if matches!(decision, Decision::Deny(_)) {
             return self.count_event("request rejected by a standby");
         }
         self.count_event("request served by a standby");
@@ -146,7 +145,7 @@ impl World {
             format!("m{node} knows of a takeover, and serves a call")
         });
         let is_fresh_enough =
-            decision == FilterDecision::AfterRead || self.is_fresher_than(node, max_staleness);
+            decision == Decision::AfterRead || self.is_fresher_than(node, max_staleness);
         self.require(is_fresh_enough, || {
             format!("m{node} serves a call with keys or users beyond its bound")
         });
@@ -154,11 +153,11 @@ impl World {
 
     /// Checks that a voter serves no call once it has seen a majority of its successor, and that
     /// it serves all calls unless a failover has bootstrapped a cluster.
-    pub(super) fn check_voter_decision(&mut self, node: usize, decision: FilterDecision) {
+    pub(super) fn check_voter_decision(&mut self, node: usize, decision: Decision) {
         let Some((failover, _)) = self.nodes[node].failover() else { return };
         let has_seen_majority = failover.has_seen_successor;
         let local = self.cluster_of(node);
-        if decision == FilterDecision::Denied(Denial::Superseded) {
+        if decision == Decision::Deny(Denial::Fenced) {
             self.count_event("request rejected by an old voter");
             let has_successor = (self.disaster_recovery.nodes_in_new_cluster.iter())
                 .any(|moved| succeeds(moved.cluster_id, local));

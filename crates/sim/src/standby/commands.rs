@@ -1,17 +1,16 @@
 //! The commands of `etcdctl standby`. Time passes while they run, and the operator confirms every
 //! prompt.
 
+use api::service::Rpc;
+use gate::{Decision, Need};
 use raft::ConfChangeType;
 use replica::Event;
 use standby::lost::{LostWrites, OldMember};
 use standby::switchover::{self, Switchover, View};
 use standby::takeover::{Failover, Loss, Step};
-use standby::{
-    ClusterStatus, Concern, FailoverRejection, FilterDecision, Listing, MemberEntry, ProbeResponse,
-    Requirement,
-};
+use standby::{ClusterStatus, Concern, FailoverRejection, Listing, MemberEntry, ProbeResponse};
 
-use super::endpoint::Decision;
+use super::endpoint::OfferState;
 use super::member::{LinearizableRead, READ_TIMEOUT};
 use super::{NodeInCluster, node_at, node_of_member};
 use crate::plan::{MS, SECOND};
@@ -233,8 +232,9 @@ impl World {
             let started_at = self.now;
             let reads = self.read_at(nodes);
             let serves = |node| {
-                self.gate(node)
-                    .is_some_and(|gate| gate.judge(Requirement::Service) == FilterDecision::Now)
+                self.gate(node).is_some_and(|gate| {
+                    gate.decide(Need::of(Rpc::ClusterMemberList, false)) == Decision::Serve
+                })
             };
             nodes = reads
                 .iter()
@@ -328,7 +328,7 @@ impl World {
                     let offer = world.nodes[node]
                         .failover()
                         .and_then(|(failover, _)| failover.offer.as_ref());
-                    matches!(offer, None | Some((_, Decision::Recorded)))
+                    matches!(offer, None | Some((_, OfferState::Recorded)))
                 });
                 if let Some(rejection) = self.nodes[node].standby.rejection.take()
                     && failover_command.ends_with(id, &rejection)

@@ -24,7 +24,7 @@ pub(super) struct PendingReport {
 
 /// A member's progress with a failover plan.
 #[derive(Debug)]
-pub(super) enum Decision {
+pub(super) enum OfferState {
     Querying(PendingReport),
     /// It waits until the backend is flushed.
     Flushing,
@@ -138,7 +138,7 @@ impl World {
         });
         let pending_report = self.start_report(node, members);
         if let Some((failover, _)) = self.nodes[node].failover_mut() {
-            failover.offer = Some((plan.clone(), Decision::Querying(pending_report)));
+            failover.offer = Some((plan.clone(), OfferState::Querying(pending_report)));
         }
     }
 
@@ -147,7 +147,7 @@ impl World {
         let offer = self.nodes[node].failover_mut().and_then(|(failover, _)| failover.offer.take());
         let Some((plan, decision)) = offer else { return };
         let next = match decision {
-            Decision::Querying(pending_report) if self.has_ended(&pending_report.read) => {
+            OfferState::Querying(pending_report) if self.has_ended(&pending_report.read) => {
                 let Some(local) = self.finish_report(pending_report) else { return };
                 if let Err(rejection) = plan.accept(&local) {
                     self.record_rejection(&format!("m{node}"), &rejection);
@@ -159,18 +159,18 @@ impl World {
                     process.command(FAILOVER_TOKEN, apply::Command::View);
                 }
                 self.schedule(node);
-                Decision::Flushing
+                OfferState::Flushing
             }
-            Decision::Flushed => {
+            OfferState::Flushed => {
                 let host = &self.nodes[node];
                 let id = host.identity.metadata.node_id;
                 if let Err(err) = StandbyFiles(host.files()).accept(id, &plan) {
                     return self.handle_exit(node, &Exit::Disk(err.to_string()));
                 }
-                Decision::Recorded
+                OfferState::Recorded
             }
-            Decision::Recorded => return self.restart_for_failover(node),
-            waiting @ (Decision::Querying(_) | Decision::Flushing) => waiting,
+            OfferState::Recorded => return self.restart_for_failover(node),
+            waiting @ (OfferState::Querying(_) | OfferState::Flushing) => waiting,
         };
         if let Some((failover, _)) = self.nodes[node].failover_mut() {
             failover.offer = Some((plan, next));

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use cluster::lineage::succeeds;
 use cluster::{Cluster, Member};
+use gate::{Decision, Gate, Need};
 use replica::Event;
 use standby::succession::Successor;
 use standby::takeover::Plan;
 use standby::{
-    DetectorLimits, FailoverDetector, FilterDecision, Lag, MembersRequest, MembersResponse,
-    RequestFilter, Requirement, StandbyFiles,
+    DetectorLimits, FailoverDetector, Lag, MembersRequest, MembersResponse, StandbyFiles,
 };
 
-use super::endpoint::Decision;
+use super::endpoint::OfferState;
 use super::node_at;
 use crate::operator_errors::member_at;
 use crate::plan::MS;
@@ -39,7 +39,7 @@ pub(crate) struct FailoverState {
     pub(super) detector: FailoverDetector,
     /// The successor cluster that is recorded in its data directory.
     stored_successor: Option<Successor>,
-    is_superseded: bool,
+    is_fenced: bool,
     /// Whether all voters of a successor have responded to it in one round, and it has not
     /// forgotten that successor since.
     pub(super) has_seen_successor: bool,
@@ -59,7 +59,7 @@ pub(crate) struct FailoverState {
     /// idle.
     pub(super) polls_without_message: u64,
     /// The failover plan that it is processing.
-    pub(super) offer: Option<(Plan, Decision)>,
+    pub(super) offer: Option<(Plan, OfferState)>,
 }
 
 /// A linearizable read that a member makes for itself or for a command.
@@ -129,7 +129,7 @@ impl World {
         host.standby.failover = Some(FailoverState {
             detector,
             stored_successor: stored,
-            is_superseded: false,
+            is_fenced: false,
             has_seen_successor: false,
             successor_nodes: BTreeSet::new(),
             lag: host
@@ -237,13 +237,13 @@ impl World {
         }
         queries.extend(next_round);
         failover.has_seen_successor &= failover.detector.successor().is_some();
-        let is_superseded = failover.detector.is_superseded(local);
-        let was_superseded = mem::replace(&mut failover.is_superseded, is_superseded);
+        let is_fenced = failover.detector.is_fenced(local);
+        let was_fenced = mem::replace(&mut failover.is_fenced, is_fenced);
         if failover.detector.successor() != failover.stored_successor.as_ref() {
             let successor = failover.detector.successor().cloned();
             self.store_successor(node, successor);
         }
-        if is_superseded && !was_superseded {
+        if is_fenced && !was_fenced {
             self.trace.log(self.now, || format!("m{node} is superseded"));
             self.count_event("member fenced");
             self.fail_requests(node);
@@ -375,17 +375,18 @@ impl World {
             // The server only logs the error.
             let _ = result.and_then(|()| files.note_current(started_at));
         } else if let (FAILOVER_TOKEN, Some((_, decision))) = (token, &mut failover.offer) {
-            *decision = Decision::Flushed;
+            *decision = OfferState::Flushed;
         }
     }
 
     /// The gate that decides which requests a member serves; `None` in runs without standbys.
-    pub(crate) fn gate(&self, node: usize) -> Option<RequestFilter> {
+    pub(crate) fn gate(&self, node: usize) -> Option<Gate> {
         let (failover, process) = self.nodes[node].failover()?;
-        Some(RequestFilter {
+        Some(Gate {
+            service: audit::Permits::of(self.nodes[node].standing()).serve,
             lag: failover.lag,
             now: self.clock(node) - failover.local_start_time,
-            is_superseded: failover.is_superseded,
+            is_fenced: failover.is_fenced,
             has_started: failover.has_started,
             is_learner: process.applier.cluster().is_local_learner(),
             has_leader: process.leadership.leader != raft::NONE,
@@ -393,14 +394,14 @@ impl World {
     }
 
     /// Passes a request through the gate, and checks the decision.
-    pub(crate) fn check_gate(&mut self, node: usize, need: Requirement) -> FilterDecision {
-        let Some(gate) = self.gate(node) else { return FilterDecision::Now };
-        let decision = gate.judge(need);
+    pub(crate) fn check_gate(&mut self, node: usize, need: Need) -> Decision {
+        let Some(gate) = self.gate(node) else { return Decision::Serve };
+        let decision = gate.decide(need);
         if let Some(lag) = gate.lag
             && gate.is_learner
         {
             self.check_gate_decision(node, lag.bound(), decision);
-        } else if need != Requirement::Nothing {
+        } else if need != Need::NOTHING {
             self.check_voter_decision(node, decision);
         }
         decision

@@ -34,7 +34,7 @@ impl World {
         let Some(initial_nodes) = &host.deployment.initial_nodes else { return Ok(()) };
         let has_wal = wal::exists(&host.disk, &host.files().wal_dir);
         if has_wal.map_err(|err| Exit::Disk(err.to_string()))?
-            || matches!(start, Start::Successor(_))
+            || matches!(start, Start::Replacement(_))
         {
             return Ok(());
         }

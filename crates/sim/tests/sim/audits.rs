@@ -73,7 +73,7 @@ fn a_member_whose_own_files_contradict_it_loses_a_tie() {
 }
 
 /// Member 0 sends its wrong data to member 2, which is killed at this operation of its disk. Member
-/// 1 has the right data, and returns afterwards. Returns whether there was such an operation.
+/// 1 has the right data, and returns afterwards. Returns whether that came before it had the copy.
 fn kill_the_receiver_of_wrong_data(operation: u64) -> bool {
     let mut world = quiet_world(10);
     world.kill(2);
@@ -97,13 +97,20 @@ fn kill_the_receiver_of_wrong_data(operation: u64) -> bool {
     let receiver = &mut world.nodes[2];
     receiver.disk.set_fault(Some(Fault { after: operation, error: ErrorKind::Other }));
     receiver.is_killed_on_disk_error = true;
-    run_for(&mut world, 12);
+    let has_copy = |world: &World| {
+        world.nodes[2].process.as_ref().is_some_and(|it| it.applier.applied_index() > 30)
+    };
+    let deadline = world.now + 12 * SECOND;
+    while !has_copy(&world) && world.nodes[2].disk.failures() == 0 && world.now < deadline {
+        world.run_until(world.now + SECOND / 100);
+    }
     let was_killed = world.nodes[2].disk.failures() > 0;
     world.repair_disk(2);
+    run_for(&mut world, 3);
     world.after(0, Action::Boot(1));
     // The simulator reports a member that is outvoted although its data is right.
-    run_for(&mut world, 10);
-    assert!(world.nodes[2].process.as_ref().is_some_and(|it| it.applier.applied_index() > 30));
+    run_for(&mut world, 6);
+    assert!(has_copy(&world), "operation {operation}");
     assert!(world.nodes[0].standing().is_stopped(), "operation {operation}");
     assert_ne!(world.nodes[1].standing(), Standing::Outvoted, "operation {operation}");
     was_killed
@@ -111,6 +118,6 @@ fn kill_the_receiver_of_wrong_data(operation: u64) -> bool {
 
 #[test]
 fn a_copy_of_wrong_data_never_outvotes_the_right_member() {
-    let steps = (0..1000).take_while(|operation| kill_the_receiver_of_wrong_data(*operation));
-    assert!((10..1000).contains(&steps.count()));
+    let steps = (0..200).take_while(|operation| kill_the_receiver_of_wrong_data(*operation));
+    assert!((10..200).contains(&steps.count()));
 }

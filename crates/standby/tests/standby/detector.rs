@@ -94,8 +94,8 @@ impl Scenario {
         self.detector.admits(&message, self.local.is_local_learner(), self.now)
     }
 
-    fn is_superseded(&self) -> bool {
-        self.detector.is_superseded(&self.local)
+    fn is_fenced(&self) -> bool {
+        self.detector.is_fenced(&self.local)
     }
 }
 
@@ -141,7 +141,7 @@ fn only_a_successor_stops_a_standby_or_an_old_voter() {
             scenario.run(2, other.clone());
             scenario.round();
             assert_eq!(scenario.detector.successor_id(), is_successor.then_some(other.id()));
-            assert_eq!(scenario.is_superseded(), is_successor, "{other:?}");
+            assert_eq!(scenario.is_fenced(), is_successor, "{other:?}");
         }
     }
 }
@@ -151,7 +151,7 @@ fn a_voter_whose_url_is_in_the_successor_stops() {
     let mut scenario = Scenario::new(1, listing(OLD, &[1, 2, 3], &[]));
     scenario.run(2, listing(new_id(), &[1, 2, 3], &[]));
     scenario.round();
-    assert!(scenario.is_superseded());
+    assert!(scenario.is_fenced());
 }
 
 #[test]
@@ -163,11 +163,11 @@ fn a_successor_outlasts_silence_and_restarts_until_its_majority_is_back() {
         FailoverDetector::new(true, LIMITS, scenario.detector.successor().cloned(), scenario.now);
     scenario.run(3, old());
     scenario.round();
-    assert!(scenario.is_superseded(), "the founder still answers");
+    assert!(scenario.is_fenced(), "the founder still answers");
     scenario.answers.clear();
     scenario.connected = vec![1, 2, 3];
     scenario.round();
-    assert!(scenario.is_superseded(), "silence is no evidence");
+    assert!(scenario.is_fenced(), "silence is no evidence");
     scenario.run(3, old());
     scenario.round();
     assert_eq!(scenario.detector.successor_id(), None);
@@ -203,16 +203,16 @@ fn a_voter_is_fenced_unless_the_successor_has_had_no_majority() {
         (&[2], &[3, 4], &[3, 4], false),
     ] {
         let mut scenario = voter_that_finds(in_new, in_old, connected);
-        assert_eq!(scenario.is_superseded(), expected, "{in_new:?} {in_old:?}");
+        assert_eq!(scenario.is_fenced(), expected, "{in_new:?} {in_old:?}");
         // Neither a restart nor silence changes that.
         let stored = serde_json::to_vec(&scenario.detector.successor()).expect("JSON");
         let stored = serde_json::from_slice(&stored).expect("a successor");
         scenario.detector = FailoverDetector::new(false, LIMITS, stored, scenario.now);
-        assert_eq!(scenario.is_superseded(), expected, "{in_new:?} {in_old:?}");
+        assert_eq!(scenario.is_fenced(), expected, "{in_new:?} {in_old:?}");
         scenario.answers.retain(|other, _| *other == url(2));
         scenario.connected.clear();
         scenario.round();
-        assert_eq!(scenario.is_superseded(), expected, "{in_new:?} {in_old:?}");
+        assert_eq!(scenario.is_fenced(), expected, "{in_new:?} {in_old:?}");
     }
 }
 
@@ -221,17 +221,17 @@ fn a_voter_follows_the_outcome_of_an_interrupted_failover() {
     let mut abandoned = voter_that_finds(&[2], &[], &[]);
     [3, 4].into_iter().for_each(|id| abandoned.run(id, old()));
     abandoned.round();
-    assert!(!abandoned.is_superseded());
+    assert!(!abandoned.is_fenced());
 
     let mut completed = voter_that_finds(&[2], &[3, 4], &[]);
     completed.run(3, listing(new_id(), &[2, 3, 4], &[]));
     completed.round();
-    assert!(completed.is_superseded());
+    assert!(completed.is_fenced());
     completed.run(3, old());
     completed.run(2, listing(drill_id(successor_id(new_id(), 0)), &[2], &[]));
     completed.answers.remove(&url(4));
     completed.round();
-    assert!(completed.is_superseded());
+    assert!(completed.is_fenced());
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn an_abandoned_failover_does_not_hide_the_one_that_has_replaced_it() {
             scenario.answers.retain(|other, _| *other == url(abandoned));
             responders.iter().for_each(|id| scenario.run(*id, listing(second_id, &others, &[])));
             scenario.round();
-            assert!(scenario.is_superseded(), "{abandoned} {responders:?}");
+            assert!(scenario.is_fenced(), "{abandoned} {responders:?}");
             assert_eq!(scenario.detector.successor_id(), Some(second_id));
         }
     }
@@ -257,7 +257,7 @@ fn a_voter_does_not_wait_for_silent_members_once_it_has_seen_a_majority() {
     let mut queries = scenario.poll();
     queries.retain(|query| query.url != url(4));
     scenario.answer(queries);
-    assert!(scenario.is_superseded());
+    assert!(scenario.is_fenced());
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn the_successor_of_an_earlier_cluster_with_the_same_id_fences_no_voter() {
     scenario.run(2, listing(new_id(), &[2], &[]));
     for _ in 0..3 {
         scenario.round();
-        assert!(!scenario.is_superseded());
+        assert!(!scenario.is_fenced());
     }
 }
 
@@ -311,7 +311,7 @@ fn a_leader_is_held_until_a_round_has_ended_that_started_after_it_was_heard() {
     scenario.run(2, listing(new_id(), &[2, 3], &[]));
     assert!(!scenario.admits_leader(3));
     assert_eq!(scenario.round(), 3);
-    assert!(scenario.is_superseded() && scenario.admits_leader(3));
+    assert!(scenario.is_fenced() && scenario.admits_leader(3));
 }
 
 #[test]
@@ -334,7 +334,7 @@ fn a_standby_with_an_old_list_queries_the_members_that_the_leader_lists() {
     scenario.run(3, listing(new_id(), &[2, 3], &[]));
     assert!(!scenario.admits_leader(2));
     scenario.round();
-    assert!(scenario.is_superseded());
+    assert!(scenario.is_fenced());
 }
 
 #[test]
@@ -343,16 +343,16 @@ fn a_standby_trusts_a_voter_for_as_long_as_that_knows_of_a_successor() {
     let mut scenario = Scenario::new(4, old());
     scenario.answers.insert(url(2), reported.clone());
     scenario.round();
-    assert!(!scenario.is_superseded(), "a learner may never get the evidence to forget");
+    assert!(!scenario.is_fenced(), "a learner may never get the evidence to forget");
     scenario.answers.insert(url(1), reported);
     scenario.round();
     scenario.answers.clear();
     scenario.connected = vec![1, 2, 3];
     scenario.round();
-    assert!(scenario.is_superseded());
+    assert!(scenario.is_fenced());
     scenario.run(1, old());
     scenario.round();
-    assert!(!scenario.is_superseded());
+    assert!(!scenario.is_fenced());
 }
 
 #[test]
@@ -363,11 +363,11 @@ fn an_abandoned_failover_ends_only_its_own_report_by_a_voter_that_is_gone() {
         scenario.answers.insert(url(1), report);
         scenario.run(2, listing(new_id(), &[2, 3, 4], &[]));
         scenario.round();
-        assert!(scenario.is_superseded());
+        assert!(scenario.is_fenced());
         scenario.answers.clear();
         scenario.run(3, old());
         scenario.round();
-        assert_eq!(scenario.is_superseded(), stays_fenced);
+        assert_eq!(scenario.is_fenced(), stays_fenced);
     }
 }
 
@@ -396,7 +396,7 @@ fn a_promoted_standby_is_fenced_by_a_failover_of_its_own_site_until_the_switchov
         scenario.run(successor, listing(new_id(), &[successor, 6], &[]));
         scenario.round();
         assert_eq!(scenario.detector.successor_id(), Some(new_id()));
-        assert_eq!(scenario.is_superseded(), stops, "{voters:?}, {successor}");
+        assert_eq!(scenario.is_fenced(), stops, "{voters:?}, {successor}");
     }
 }
 
@@ -410,7 +410,7 @@ fn a_promoted_standby_trusts_only_a_voter_that_leaves() {
             MembersResponse { cluster: local.clone(), successor: Some(new_id()) },
         );
         scenario.round();
-        assert_eq!(scenario.is_superseded(), stops);
+        assert_eq!(scenario.is_fenced(), stops);
         assert_eq!(
             scenario.detector.known_successor().map(|item| item.peer_urls.len()),
             stops.then_some(3)

@@ -2,9 +2,9 @@
 
 mod detector;
 mod files;
+mod lag_bounds;
 mod lost;
 mod moving;
-mod request_filter;
 mod takeover;
 
 use cluster::Contact;

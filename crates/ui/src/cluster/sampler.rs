@@ -193,12 +193,15 @@ async fn explain(client: &Client, endpoint: &str, error: Error) -> Failure {
     if error.code != Code::Unavailable {
         return Failure { responds: true, message: error.message };
     }
-    let responds = client.with_timeout(INTERVAL).http(endpoint, "/version", None).await.is_ok();
-    let message = match responds {
-        true => format!(
+    let reason = client.with_timeout(INTERVAL).startup_reason(endpoint).await;
+    let message = match &reason {
+        Ok(Some(reason)) => {
+            format!("The member at {endpoint} runs, but does not serve yet: {reason}.")
+        }
+        Ok(None) => format!(
             "The member at {endpoint} runs, but gives no status in time. If the login has expired, a new one needs a quorum."
         ),
-        false => format!("The member does not answer at {endpoint}."),
+        Err(_) => format!("The member does not answer at {endpoint}."),
     };
-    Failure { responds, message }
+    Failure { responds: reason.is_ok(), message }
 }

@@ -81,6 +81,7 @@ fn a_removed_member_keeps_data_that_the_cluster_has_lost() {
     cluster.insert(0, cluster.launch(0, 1, "new").start());
     let mut removed = joining(&cluster, 1, 2, "second").start_waiting();
     removed.wait_for_text("this member has data that the other members lack");
+    crate::waiting::await_reason(&cluster.endpoint(1), &[], "waits for the operator");
     assert_eq!(cluster.list(0).len(), 1);
     assert!(cluster.data(1).join("member/snap/db").exists());
 }

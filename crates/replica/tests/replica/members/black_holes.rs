@@ -54,7 +54,7 @@ fn play(
     found
 }
 
-fn successors(replica: &mut Replica, followers: Followers, ticks: u32) -> Vec<u64> {
+fn transferees(replica: &mut Replica, followers: Followers, ticks: u32) -> Vec<u64> {
     let transfers = play(replica, followers, ticks, MessageType::TimeoutNow);
     transfers.into_iter().map(|(_, to)| to).collect()
 }
@@ -82,7 +82,7 @@ fn a_leader_gives_way_only_to_a_quorum_behind_black_holes() {
         (Followers { have_given_way: [true, false], ..BLOCKED }, &[3]),
         (Followers { have_given_way: [true; 2], ..BLOCKED }, &[]),
     ] {
-        assert_eq!(successors(&mut stuck_leader(), followers, 200), expected, "{followers:?}");
+        assert_eq!(transferees(&mut stuck_leader(), followers, 200), expected, "{followers:?}");
     }
 }
 
@@ -108,7 +108,7 @@ fn single_lost_probes_are_no_black_hole() {
 }
 
 #[test]
-fn attempts_that_elect_no_successor_back_off_and_alternate() {
+fn attempts_that_elect_no_transferee_back_off_and_alternate() {
     let transfers = play(&mut stuck_leader(), BLOCKED, 3000, MessageType::TimeoutNow);
     let first = transfers[0].0;
     let transfers: Vec<_> = transfers.into_iter().map(|(tick, to)| (tick - first, to)).collect();
@@ -118,7 +118,7 @@ fn attempts_that_elect_no_successor_back_off_and_alternate() {
 #[test]
 fn a_former_leader_stands_back_until_a_link_is_repaired() {
     let mut replica = stuck_leader();
-    assert_eq!(successors(&mut replica, BLOCKED, 20), [2]);
+    assert_eq!(transferees(&mut replica, BLOCKED, 20), [2]);
     assert_eq!(advertised(&mut replica), (0, true));
     assert_eq!(replica.black_holes().collect::<Vec<_>>(), [2, 3]);
 
@@ -142,7 +142,7 @@ fn a_leader_that_is_deposed_during_its_probes_finishes_them() {
     for to in [2, 3] {
         run(&mut replica, Event::Probed { to, outcome: Lost });
     }
-    assert!(successors(&mut replica, Followers { respond: [false; 2], ..BLOCKED }, 2).is_empty());
+    assert!(transferees(&mut replica, Followers { respond: [false; 2], ..BLOCKED }, 2).is_empty());
     assert_eq!(advertised(&mut replica), (0, true));
 }
 
@@ -150,11 +150,11 @@ fn a_leader_that_is_deposed_during_its_probes_finishes_them() {
 fn only_a_delivered_probe_ends_a_black_hole() {
     for (outcome, expected) in [(Lost, (0, true)), (Failed, (0, true)), (Delivered, (5, false))] {
         let mut replica = stuck_leader();
-        assert_eq!(successors(&mut replica, BLOCKED, 20), [2]);
+        assert_eq!(transferees(&mut replica, BLOCKED, 20), [2]);
         let followers = Followers { probes: [outcome; 2], respond: [false; 2], ..BLOCKED };
         for _ in 0..100 {
             advertised(&mut replica);
-            successors(&mut replica, followers, 1);
+            transferees(&mut replica, followers, 1);
         }
         assert_eq!(advertised(&mut replica), expected, "{outcome:?}");
         assert_eq!(replica.black_holes().count(), if expected.1 { 2 } else { 0 });

@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use api::Error;
 use api::etcdserverpb::AlarmType;
+use gate::{Freshness, Need};
 use http::StatusCode;
 use mvcc::RangeArgs;
-use standby::Requirement;
 
 use super::{HttpResponse, Shared, TEXT, error, nosniff, query_values};
 use crate::Redundancy;
-use crate::member::outvoted;
 
 /// How long the check `redundancy` waits for the other members.
 const REDUNDANCY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -71,12 +70,12 @@ impl Check {
                 if is_active {
                     Err("alarm activated: CORRUPT".to_owned())
                 } else {
-                    check_standing(shared)
+                    shared.check_gate(Need::RIGHT_DATA).await
                 }
             }
             Self::SerializableRead => read(shared),
             Self::LinearizableRead => {
-                check_standing(shared)?;
+                shared.check_gate(Need::RIGHT_DATA).await?;
                 linearizable_read(shared).await
             }
             Self::NonLearner => {
@@ -90,11 +89,6 @@ impl Check {
             }
         }
     }
-}
-
-/// Fails if this member's data is wrong, or may be.
-fn check_standing(shared: &Shared) -> Result<(), String> {
-    outvoted::reason(&shared.state).map_or(Ok(()), |reason| Err(reason.to_owned()))
 }
 
 async fn await_redundancy(shared: &Shared) -> Result<(), String> {
@@ -165,13 +159,9 @@ pub(super) async fn health(shared: &Shared, query: &str) -> HttpResponse {
     let excluded: Vec<String> = query_values(query, "exclude").collect();
     let is_serializable = query_values(query, "serializable").next().as_deref() == Some("true");
     // The serializable form also serves as a liveness probe, which must pass during a long startup.
-    let requirement = if is_serializable && !shared.state.is_superseded() {
-        Requirement::Nothing
-    } else {
-        Requirement::Service
-    };
+    let freshness = if is_serializable { Freshness::Any } else { Freshness::Started };
     let reason = if let Err(denial) =
-        check_standing(shared).and(shared.check_gate(requirement).await)
+        shared.check_gate(Need { freshness, ..Need::LOCAL_DATA }).await
     {
         denial
     } else if let Some(alarm) = active_alarm(shared, &excluded) {

@@ -2,19 +2,14 @@
 
 use std::time::Duration;
 
-use settings::ExtraSettings;
-
 use crate::{Config, LaunchError};
 
 /// The settings of the state machine that can change while it runs.
 ///
 /// # Errors
 /// If the prefix quotas are malformed, or the retention is too short.
-pub(crate) fn apply_settings(
-    config: &Config,
-    extra_settings: &ExtraSettings,
-) -> Result<apply::Settings, LaunchError> {
-    let auto_free_retention = match extra_settings.auto_free_retention() {
+pub(crate) fn apply_settings(config: &Config) -> Result<apply::Settings, LaunchError> {
+    let auto_free_retention = match config.extra.auto_free_retention() {
         Duration::ZERO => None,
         time => Some(time),
     };
@@ -26,7 +21,7 @@ pub(crate) fn apply_settings(
             "--auto-free-retention is {time:?}, which would keep no history; give at least 1s with its unit, like 5m, or 0 to turn it off"
         )));
     }
-    let prefix_quotas = mvcc::quota::Rules::parse(&extra_settings.prefix_quotas())
+    let prefix_quotas = mvcc::quota::Rules::parse(&config.extra.prefix_quotas())
         .map_err(|reason| LaunchError::Unsupported(format!("--prefix-quotas: {reason}")))?;
     Ok(apply::Settings {
         quota: config.quota(),

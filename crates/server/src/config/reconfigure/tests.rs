@@ -9,16 +9,16 @@ use settings::{Declaration, Destination, Given, Kind, Source, Values};
 use super::*;
 
 /// All that [`Reconfigurer::reconfigure_with`] hands to the threads, and the files that it loads.
-fn effective_settings(config: &Config, extra_settings: &ExtraSettings) -> String {
+fn effective_settings(config: &Config) -> String {
     let resources = Resources::new(1, None);
-    let limits = options::client_limits(config, extra_settings, resources);
-    let apply = options::apply_settings(config, extra_settings).expect("valid settings");
+    let limits = options::client_limits(config, resources);
+    let apply = options::apply_settings(config).expect("valid settings");
     let tls_options = files::tls_options(config);
     format!("{limits:?} {apply:?} {:?}", tls_options.each_ref().map(files::paths))
 }
 
 /// The defaults, but with another value for this setting.
-fn with_other_value(setting: &'static Declaration) -> (Config, ExtraSettings) {
+fn with_other_value(setting: &'static Declaration) -> Config {
     let text = match setting.kind {
         Kind::Bool if setting.default == "true" => "false",
         Kind::Bool => "true",
@@ -40,22 +40,21 @@ fn with_other_value(setting: &'static Declaration) -> (Config, ExtraSettings) {
         }
         _ => {}
     }
-    (config, ExtraSettings::from_values(&values))
+    config
 }
 
 #[test]
 fn a_change_reaches_the_member_if_and_only_if_the_setting_is_changeable() {
-    let before = effective_settings(&Config::default(), &ExtraSettings::default());
+    let before = effective_settings(&Config::default());
     for setting in settings::all() {
         if matches!(setting.destination, Destination::Program(_)) {
             continue;
         }
-        let (requested_config, requested_extra) = with_other_value(setting);
+        let requested_config = with_other_value(setting);
         let mut config = Config::default();
         config.take_changeable(&requested_config);
-        let mut extra_settings = ExtraSettings::default();
-        extra_settings.take_changeable(&requested_extra);
-        let is_reached = effective_settings(&config, &extra_settings) != before;
+        config.extra.take_changeable(&requested_config.extra);
+        let is_reached = effective_settings(&config) != before;
         assert_eq!(is_reached, setting.is_changeable(), "{}", setting.name);
     }
 }

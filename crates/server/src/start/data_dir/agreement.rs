@@ -50,7 +50,7 @@ pub(super) fn complete_restore(
             advice = "this member waits until a majority of the restored members runs",
             "{WAITING}"
         );
-        peers.report.waiting(WAITING);
+        peers.report.waiting(gate::Wait::Restore, WAITING);
         agree(&mut pending, config, peers, clock)?;
         peers.report.working("reading the data directory");
     }

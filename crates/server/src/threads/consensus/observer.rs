@@ -39,8 +39,8 @@ impl Observer {
         match event {
             Event::Peer(message) => log_message("received Raft message", message),
             Event::TransferLeader(target) => self.log_transfer(*target, now),
-            Event::Stop => match replica.successor() {
-                Some(successor) => self.log_transfer(successor, now),
+            Event::Stop => match replica.transferee() {
+                Some(transferee) => self.log_transfer(transferee, now),
                 None => self.log_skipped_transfer(),
             },
             _ => {}

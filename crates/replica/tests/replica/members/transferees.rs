@@ -40,7 +40,7 @@ const STOPPING: Follower = Reports(5);
 
 /// Plays 20 s with a write in each tick, and returns the first transferee. The reason arises after
 /// 3 s. Member 2 is the better choice, unless it is unfit: it is faster, and has a higher priority.
-fn successor(reason: Reason, followers: [Follower; 2]) -> Option<u64> {
+fn transferee(reason: Reason, followers: [Follower; 2]) -> Option<u64> {
     let mut replica = elect(member_with(Options {
         log_bytes: None,
         log_level: Some(raft::Level::Info),
@@ -83,7 +83,7 @@ fn successor(reason: Reason, followers: [Follower; 2]) -> Option<u64> {
             replica.handle(event, &mut effects);
             replica.check_pace(Duration::from_millis(100 * tick + millis), &mut effects);
             replica.flush(&mut effects);
-            if let Some(id) = transferee(&effects) {
+            if let Some(id) = logged_transferee(&effects) {
                 return Some(id);
             }
             unwritten.extend(persists(effects).into_iter().flat_map(|persist| persist.responses));
@@ -93,7 +93,7 @@ fn successor(reason: Reason, followers: [Follower; 2]) -> Option<u64> {
 }
 
 /// Reads Raft's log, because a transferee that lags is sent no message of its own.
-fn transferee(effects: &[Effect]) -> Option<u64> {
+fn logged_transferee(effects: &[Effect]) -> Option<u64> {
     effects.iter().find_map(|effect| {
         let Effect::Log(lines) = effect else { return None };
         lines
@@ -117,13 +117,13 @@ fn a_leader_prefers_a_fit_follower_and_falls_back_only_as_far_as_its_reason_warr
         (Reason::Outvoted, &all, &all),
         (Reason::Stopping, &all, &all),
     ] {
-        assert_eq!(successor(reason, [Fit, Fit]), Some(2), "{reason:?}");
+        assert_eq!(transferee(reason, [Fit, Fit]), Some(2), "{reason:?}");
         for &follower in unfit {
-            assert_eq!(successor(reason, [follower, Fit]), Some(3), "{reason:?} {follower:?}");
+            assert_eq!(transferee(reason, [follower, Fit]), Some(3), "{reason:?} {follower:?}");
             // The other follower is as unfit as can be, but keeps the log committed.
             let expected = tolerated.contains(&follower).then_some(2);
             assert_eq!(
-                successor(reason, [follower, STOPPING]),
+                transferee(reason, [follower, STOPPING]),
                 expected,
                 "{reason:?} {follower:?}"
             );

@@ -2,7 +2,7 @@
 //! key.
 //!
 //! A restore compacts the history, and keeps the last put of each key at its revision. So each base
-//! snapshot has *witnesses* of some live keys, and each encrypted segment of some of its puts.
+//! snapshot has *put hashes* of some live keys, and each encrypted segment of some of its puts.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -17,10 +17,10 @@ use crate::object::sha256;
 const PER_BASE_MAX: usize = 64;
 const PER_SEGMENT_MAX: usize = 16;
 
-/// The hash of a put, with its place in the history. `Encryption::mask_witness` makes the form that
-/// is stored.
+/// The hash of a put, with its place in the history. `Encryption::mask_put_hash` makes the form
+/// that is stored.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Witness {
+pub(crate) struct PutHash {
     #[prost(int64, tag = "1")]
     pub(crate) revision: i64,
     #[prost(int64, tag = "2")]
@@ -29,7 +29,7 @@ pub(crate) struct Witness {
     pub(crate) hash: u64,
 }
 
-impl Witness {
+impl PutHash {
     pub(crate) fn of(rev: Rev, change: &Change) -> Self {
         let hash = short_hash(&[&change.encode_to_vec()]);
         Self { revision: rev.main, sub_revision: rev.sub, hash }
@@ -52,16 +52,16 @@ impl Segment {
         changes.filter(|(_, change)| !change.is_delete)
     }
 
-    /// The witnesses of puts at equal distances, from the first on.
-    pub(crate) fn witnesses(&self) -> impl Iterator<Item = Witness> {
+    /// The hashes of puts at equal distances, from the first on.
+    pub(crate) fn put_hashes(&self) -> impl Iterator<Item = PutHash> {
         let distance = self.puts().count().div_ceil(PER_SEGMENT_MAX).max(1);
-        self.puts().step_by(distance).map(|(rev, change)| Witness::of(rev, change))
+        self.puts().step_by(distance).map(|(rev, change)| PutHash::of(rev, change))
     }
 }
 
 /// Samples the live keys of a database in bounded memory, by keeping those with the lowest hashes.
 #[derive(Default)]
-pub(crate) struct KeySample(BTreeMap<u64, Witness>);
+pub(crate) struct KeySample(BTreeMap<u64, PutHash>);
 
 impl KeySample {
     /// Takes the changes in the order of their revisions.
@@ -71,14 +71,14 @@ impl KeySample {
         if change.is_delete {
             self.0.remove(&rank);
         } else if self.0.len() < PER_BASE_MAX || rank <= highest {
-            self.0.insert(rank, Witness::of(rev, change));
+            self.0.insert(rank, PutHash::of(rev, change));
             if self.0.len() > PER_BASE_MAX {
                 self.0.pop_last();
             }
         }
     }
 
-    pub(crate) fn into_witnesses(self) -> Vec<Witness> {
+    pub(crate) fn into_put_hashes(self) -> Vec<PutHash> {
         self.0.into_values().collect()
     }
 }
@@ -99,9 +99,9 @@ mod tests {
             let kv = KeyValue { key: format!("{key}").into(), ..KeyValue::default() };
             sample.add(Rev::first_of(main), &Change { is_delete, kv });
         }
-        let witnesses = sample.into_witnesses();
-        assert!((1..=PER_BASE_MAX).contains(&witnesses.len()));
-        for Witness { revision, .. } in witnesses {
+        let put_hashes = sample.into_put_hashes();
+        assert!((1..=PER_BASE_MAX).contains(&put_hashes.len()));
+        for PutHash { revision, .. } in put_hashes {
             assert!((1000..2000).contains(&revision) && revision % 2 == 0, "{revision}");
         }
     }

@@ -1,17 +1,14 @@
-//! Asks the [request filter](standby::RequestFilter) whether a member that has `--standby`
-//! or is fenced serves a call.
+//! Asks the [gate](gate::Gate) whether the member serves a call.
 
 use api::request::RangeRequestRef;
 use api::service::Rpc;
 use api::txn::decode_txn_request;
 use bytes::Bytes;
-use standby::{FilterDecision, Requirement};
+use gate::Decision;
 
 use super::Result;
 use crate::call::CallInfo;
-use crate::member::outvoted;
-use crate::member::standby::{denied, reads_outdated};
-use crate::reactor_state::ReactorState;
+use crate::reactor_state::{ReactorState, denied, need_of};
 
 /// Whether a request must wait for a linearizable read before anything else is done with it.
 ///
@@ -27,21 +24,18 @@ pub(super) fn must_catch_up(
 }
 
 fn check_gate(reactor: &ReactorState, call: &CallInfo, request: &[u8]) -> Result<bool> {
-    let rpc = call.rpc;
-    outvoted::check(&reactor.link.state, rpc)?;
-    let mut gate = reactor.link.state.gate();
-    gate.is_superseded &= !reads_outdated(call);
-    let evaluate = |is_serializable| gate.judge(Requirement::of(rpc, is_serializable));
+    let gate = reactor.link.state.gate();
+    let evaluate = |is_serializable| gate.decide(need_of(call, is_serializable));
     // The result rarely depends on whether the request is serializable, so it usually need not be
     // decoded twice.
     let decision = match evaluate(false) {
         decision if decision == evaluate(true) => decision,
-        _ => evaluate(is_serializable(reactor, rpc, request)),
+        _ => evaluate(is_serializable(reactor, call.rpc, request)),
     };
     match decision {
-        FilterDecision::Now => Ok(false),
-        FilterDecision::AfterRead => Ok(true),
-        FilterDecision::Denied(denial) => Err(denied(denial)),
+        Decision::Serve => Ok(false),
+        Decision::AfterRead => Ok(true),
+        Decision::Deny(denial) => Err(denied(denial)),
     }
 }
 

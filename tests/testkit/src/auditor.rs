@@ -15,31 +15,33 @@ use platform::MemDisk;
 /// A member that has begun no audit in this time has stopped its audits.
 const IDLE_MAX: Duration = Duration::from_secs(5 * 60 * 60);
 
-pub(crate) struct Driver {
-    pub(crate) auditor: Auditor<MemDisk>,
-    pub(crate) member: MemberFacts,
-    pub(crate) is_current: bool,
-    pub(crate) local: LocalHash,
-    pub(crate) report: PeerReport,
-    pub(crate) responses: BTreeMap<u64, Response>,
-    pub(crate) damage: Option<String>,
-    pub(crate) flaw: Option<Flaw>,
+#[derive(Debug)]
+pub struct Driver {
+    pub auditor: Auditor<MemDisk>,
+    pub member: MemberFacts,
+    pub is_current: bool,
+    pub local: LocalHash,
+    pub report: PeerReport,
+    pub responses: BTreeMap<u64, Response>,
+    pub damage: Option<String>,
+    pub flaw: Option<Flaw>,
 }
 
 /// What the auditor sees.
-pub(crate) struct MemberFacts {
-    pub(crate) uptime: Duration,
-    pub(crate) cluster: Cluster,
-    pub(crate) releases: BTreeMap<u64, PeerRelease>,
-    pub(crate) alarms: Vec<u64>,
-    pub(crate) reader: Reader,
-    pub(crate) database_bytes: u64,
-    pub(crate) healing: Healing,
+#[derive(Debug)]
+pub struct MemberFacts {
+    pub uptime: Duration,
+    pub cluster: Cluster,
+    pub releases: BTreeMap<u64, PeerRelease>,
+    pub alarms: Vec<u64>,
+    pub reader: Reader,
+    pub database_bytes: u64,
+    pub healing: Healing,
 }
 
 impl MemberFacts {
     /// The member leads, and has applied the entry 9.
-    pub(crate) fn view(&self) -> View<'_> {
+    pub fn view(&self) -> View<'_> {
         View {
             uptime: self.uptime,
             term: 2,
@@ -58,7 +60,7 @@ impl MemberFacts {
 }
 
 impl Driver {
-    pub(crate) fn new(
+    pub fn new(
         files: DataDir<MemDisk>,
         reader: Reader,
         cluster: Cluster,
@@ -86,7 +88,7 @@ impl Driver {
     }
 
     /// Handles an event and the outcomes of the tasks that follow from it, and returns all effects.
-    pub(crate) fn handle(&mut self, event: Event) -> Vec<Effect> {
+    pub fn handle(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
@@ -100,7 +102,7 @@ impl Driver {
     }
 
     /// Lets the time pass until an audit has run, and returns its effects.
-    pub(crate) fn next_audit(&mut self) -> Vec<Effect> {
+    pub fn next_audit(&mut self) -> Vec<Effect> {
         let deadline = self.member.uptime + IDLE_MAX;
         let mut effects = Vec::new();
         while tasks(&effects).next().is_none() && self.member.uptime < deadline {
@@ -124,7 +126,7 @@ impl Driver {
 }
 
 /// The tasks among these effects.
-pub(crate) fn tasks(effects: &[Effect]) -> impl Iterator<Item = Task> {
+pub fn tasks(effects: &[Effect]) -> impl Iterator<Item = Task> {
     effects.iter().filter_map(|effect| match effect {
         Effect::Perform(task) => Some(*task),
         _ => None,

@@ -1,5 +1,5 @@
-//! Reports startup progress to systemd, and extends the start timeout while the member makes
-//! progress.
+//! Knows what a starting member does or waits for. It reports that to systemd, and extends the
+//! start timeout while the member makes progress.
 //!
 //! systemd stops a service that is not ready after `TimeoutStartSec`. A member would then repeat
 //! its WAL replay, snapshot transfer or backoff, and might never finish. Waiting for other members
@@ -14,6 +14,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use daemon::systemd::{Delivery, Manager};
+use gate::Wait;
 use parking_lot::Mutex;
 use rpc::State;
 
@@ -31,62 +32,76 @@ const EXTENSION_MAX: Duration = Duration::from_secs(90);
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// What startup is doing.
+#[derive(Clone, Debug)]
 enum Stage {
     /// Work that a restart would have to repeat.
     Working(String),
     /// Waiting for other members or for the operator.
-    Waiting(String),
-    /// The member's threads are running, and progress is read from their state.
-    Running(Arc<State>),
+    Waiting(Wait, String),
+    /// The member's threads are running, and progress is read from their state. Without a leader,
+    /// it waits for this.
+    Running(Wait, Arc<State>),
 }
 
-/// Reports the progress of one startup. The default value reports nothing.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct StartReport(Arc<Mutex<Option<ReporterHandle>>>);
-
-#[derive(Debug)]
-struct ReporterHandle {
-    stages: Sender<Stage>,
-    thread: JoinHandle<()>,
+/// Reports the progress of one startup. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct StartReport {
+    stage: Arc<Mutex<Stage>>,
+    /// The thread `systemd`, which ends with its sender.
+    reporter: Arc<Mutex<Option<(Sender<()>, JoinHandle<()>)>>>,
 }
 
 impl StartReport {
-    /// Starts reporting, if a service manager has started this process. `has_status` says that it
-    /// may still show the status of an earlier startup.
-    pub(crate) fn start(config: &Config, has_status: bool) -> Result<Self, LaunchError> {
-        let Some(manager) = Manager::find() else { return Ok(Self::default()) };
-        let (sender, stages) = mpsc::channel();
-        let snap_dir = config.files().snap_dir();
-        let reporter = Reporter { manager, snap_dir, has_status };
-        let thread = start_thread("systemd", move || reporter.run(&stages))?;
-        Ok(Self(Arc::new(Mutex::new(Some(ReporterHandle { stages: sender, thread })))))
+    /// `manager` is the service manager that has started this process. With self-healing it may
+    /// still show the status of an earlier startup, because the process executes its binary again.
+    pub(crate) fn start(config: &Config, manager: Option<Manager>) -> Result<Self, LaunchError> {
+        let stage = Arc::new(Mutex::new(Stage::Working("starting".to_owned())));
+        let start = |manager| {
+            let (sender, ended) = mpsc::channel();
+            let snap_dir = config.files().snap_dir();
+            let reporter = Reporter { manager, snap_dir, has_status: config.self_heal };
+            let stage = Arc::clone(&stage);
+            start_thread("systemd", move || reporter.run(&stage, &ended)).map(|it| (sender, it))
+        };
+        let reporter = Arc::new(Mutex::new(manager.map(start).transpose()?));
+        Ok(Self { stage, reporter })
     }
 
     /// The member does work that a restart would have to repeat.
     pub(crate) fn working(&self, status: &str) {
-        self.enter(Stage::Working(status.to_owned()));
+        *self.stage.lock() = Stage::Working(status.to_owned());
     }
 
     /// The member waits for other members or for the operator.
-    pub(crate) fn waiting(&self, status: &str) {
-        self.enter(Stage::Waiting(status.to_owned()));
+    pub(crate) fn waiting(&self, wait: Wait, status: &str) {
+        *self.stage.lock() = Stage::Waiting(wait, status.to_owned());
     }
 
-    /// All threads of the member run.
-    pub(crate) fn running(&self, state: &Arc<State>) {
-        self.enter(Stage::Running(Arc::clone(state)));
+    /// All threads of the member run. `is_restored` says that it has not served since a restore.
+    pub(crate) fn running(&self, state: &Arc<State>, is_restored: bool) {
+        let wait = if is_restored { Wait::Restore } else { Wait::Quorum };
+        *self.stage.lock() = Stage::Running(wait, Arc::clone(state));
     }
 
-    fn enter(&self, stage: Stage) {
-        if let Some(ReporterHandle { stages, .. }) = &*self.0.lock() {
-            let _ = stages.send(stage);
-        }
+    /// Why the member is not ready, in words that need no login.
+    pub(crate) fn reason(&self) -> String {
+        let wait = match &*self.stage.lock() {
+            Stage::Working(_) => Wait::Work,
+            Stage::Waiting(wait, _) => *wait,
+            Stage::Running(wait, state) => match state.self_heal().and_then(|it| it.alarm) {
+                _ if !state.has_leader() && state.has_met_other_cluster() => Wait::OtherCluster,
+                Some(_) => Wait::Healing,
+                None if state.has_leader() => Wait::Work,
+                None => *wait,
+            },
+        };
+        format!("{wait}\n")
     }
 
     /// Clears the status. No report follows.
     pub(crate) fn end(&self) {
-        if let Some(ReporterHandle { stages, thread }) = self.0.lock().take() {
-            drop(stages);
+        if let Some((sender, thread)) = self.reporter.lock().take() {
+            drop(sender);
             join(thread);
         }
     }
@@ -102,23 +117,15 @@ struct Reporter {
 impl Reporter {
     /// A send failure is not logged here, because the readiness notification will hit the same
     /// error.
-    fn run(mut self, stages: &Receiver<Stage>) {
+    fn run(mut self, stage: &Mutex<Stage>, ended: &Receiver<()>) {
         let started_at = Instant::now();
-        let mut stage = Stage::Working("starting".to_owned());
         let mut formatter = StatusFormatter::default();
-        let mut next_report_at = REPORT_INTERVAL;
-        loop {
-            match stages.recv_timeout(next_report_at.saturating_sub(started_at.elapsed())) {
-                Ok(next) => stage = next,
-                Err(RecvTimeoutError::Timeout) => {
-                    let elapsed = started_at.elapsed();
-                    let message = formatter.next(&stage, received_bytes(&self.snap_dir), elapsed);
-                    let _ = self.manager.send(&message, Delivery::Optional);
-                    self.has_status = true;
-                    next_report_at = elapsed + REPORT_INTERVAL;
-                }
-                Err(RecvTimeoutError::Disconnected) => break,
-            }
+        while ended.recv_timeout(REPORT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let stage = stage.lock().clone();
+            let message =
+                formatter.next(&stage, received_bytes(&self.snap_dir), started_at.elapsed());
+            let _ = self.manager.send(&message, Delivery::Optional);
+            self.has_status = true;
         }
         if self.has_status {
             let _ = self.manager.send("STATUS=", Delivery::Optional);
@@ -148,15 +155,15 @@ impl StatusFormatter {
     fn next(&mut self, stage: &Stage, received_len: u64, elapsed: Duration) -> String {
         let (status, is_working) = match stage {
             Stage::Working(status) => (status.clone(), true),
-            Stage::Waiting(status) => (status.clone(), false),
-            Stage::Running(_) if received_len > 0 => {
+            Stage::Waiting(_, status) => (status.clone(), false),
+            Stage::Running(..) if received_len > 0 => {
                 if received_len > self.max_received_bytes {
                     self.max_received_bytes = received_len;
                     self.last_growth_at = elapsed;
                 }
                 (format!("receiving a snapshot: {} MiB so far", received_len >> 20), true)
             }
-            Stage::Running(state) => match state.progress() {
+            Stage::Running(_, state) => match state.progress() {
                 (committed, applied) if applied < committed => {
                     (format!("applying the log: at entry {applied} of {committed}"), true)
                 }
@@ -193,14 +200,14 @@ mod tests {
         state.leader.store(leader, Ordering::Relaxed);
         state.committed.store(committed, Ordering::Relaxed);
         state.applied.store(applied, Ordering::Relaxed);
-        Stage::Running(Arc::new(state))
+        Stage::Running(Wait::Quorum, Arc::new(state))
     }
 
     #[test]
     fn work_extends_the_limit_and_waiting_does_not() {
         for (stage, received_len, status, extends) in [
             (Stage::Working("a".to_owned()), 0, "a", true),
-            (Stage::Waiting("a\nREADY=1".to_owned()), 1, "a READY=1", false),
+            (Stage::Waiting(Wait::Quorum, "a\nREADY=1".to_owned()), 1, "a READY=1", false),
             (running(0, 9, 9), 0, "waiting for a quorum of the members", false),
             (running(0, 9, 4), 0, "applying the log: at entry 4 of 9", true),
             (running(2, 9, 9), 0, "catching up with the leader", true),

@@ -12,19 +12,19 @@ use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
 use wal::{SnapshotRecord, Wal};
 
-use crate::startup::{database, files, options};
+use super::startup::{database, files, options};
 
 /// The committed entries of a cluster.
-#[derive(Clone)]
-pub(crate) struct History {
-    pub(crate) entries: Vec<Entry>,
+#[derive(Clone, Debug)]
+pub struct History {
+    pub entries: Vec<Entry>,
     term: u64,
     /// The ID of the next requests.
     request_id: u64,
 }
 
 impl History {
-    pub(crate) fn bootstrapped(ids: &[u64]) -> Self {
+    pub fn bootstrapped(ids: &[u64]) -> Self {
         let empty = Self { entries: Vec::new(), term: 1, request_id: 1 };
         ids.iter()
             .fold(empty, |history, id| history.change(ConfChangeType::AddNode, *id))
@@ -32,43 +32,43 @@ impl History {
     }
 
     /// Another cluster that was bootstrapped with the same flags.
-    pub(crate) fn twin(ids: &[u64]) -> Self {
+    pub fn twin(ids: &[u64]) -> Self {
         Self { request_id: 2, ..Self::bootstrapped(ids) }
     }
 
-    pub(crate) fn in_term(self, term: u64) -> Self {
+    pub fn in_term(self, term: u64) -> Self {
         Self { term, ..self }
     }
 
-    pub(crate) fn push(mut self, entry_type: EntryType, data: Vec<u8>) -> Self {
+    pub fn push(mut self, entry_type: EntryType, data: Vec<u8>) -> Self {
         let index = self.entries.len() as u64 + 1;
         self.entries.push(Entry { term: self.term, index, entry_type, data: data.into() });
         self
     }
 
-    pub(crate) fn change(self, change_type: ConfChangeType, id: u64) -> Self {
+    pub fn change(self, change_type: ConfChangeType, id: u64) -> Self {
         let member = Member { id, peer_urls: vec![format!("http://m{id}:1")], ..Member::default() };
         let change =
             ConfChange { change_type, node_id: id, context: member.to_json().into(), id: 0 };
         self.push(EntryType::ConfChange, change.encode_to_vec())
     }
 
-    pub(crate) fn request(self, request: pb::InternalRaftRequest) -> Self {
+    pub fn request(self, request: pb::InternalRaftRequest) -> Self {
         let request = pb::InternalRaftRequest { id: self.request_id, ..request };
         self.push(EntryType::Normal, request.encode_to_vec())
     }
 
     /// Each character of `keys` is a key.
-    pub(crate) fn puts(self, keys: &str, value: &'static str) -> Self {
+    pub fn puts(self, keys: &str, value: &'static str) -> Self {
         keys.bytes().fold(self, |history, key| history.put(put(key, value)))
     }
 
-    pub(crate) fn put(self, put: pb::PutRequest) -> Self {
+    pub fn put(self, put: pb::PutRequest) -> Self {
         self.request(pb::InternalRaftRequest { put: Some(put), ..Default::default() })
     }
 
     /// A transaction that puts two keys.
-    pub(crate) fn txn(self, value: &'static str) -> Self {
+    pub fn txn(self, value: &'static str) -> Self {
         let op = |key| pb::RequestOp {
             request: Some(pb::request_op::Request::RequestPut(put(key, value))),
         };
@@ -76,13 +76,13 @@ impl History {
         self.request(pb::InternalRaftRequest { txn: Some(txn), ..Default::default() })
     }
 
-    pub(crate) fn no_space(self, action: pb::alarm_request::AlarmAction) -> Self {
+    pub fn no_space(self, action: pb::alarm_request::AlarmAction) -> Self {
         let alarm = pb::AlarmRequest { action: action.into(), member_id: 1, alarm: 1 };
         self.request(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() })
     }
 
     /// A disk with the database after this many entries.
-    pub(crate) fn database(&self, applied: usize) -> MemDisk {
+    pub fn database(&self, applied: usize) -> MemDisk {
         let disk = MemDisk::new();
         boot::prepare(&files(&disk), &Start::Ordinary).expect("folders");
         let pages = bolt::Options { page_size: 1024, map_bytes: 0, alloc_bytes: 0, no_sync: false };
@@ -105,12 +105,12 @@ impl History {
     }
 
     /// Adds the WAL, with a snapshot at this index.
-    pub(crate) fn beside(&self, disk: MemDisk, snapshot: usize) -> MemDisk {
+    pub fn beside(&self, disk: MemDisk, snapshot: usize) -> MemDisk {
         self.beside_with(disk, &self.entries[..snapshot], snapshot)
     }
 
     /// The same for a WAL that had the entries `before` when it recorded the snapshot.
-    pub(crate) fn beside_with(&self, disk: MemDisk, before: &[Entry], snapshot: usize) -> MemDisk {
+    pub fn beside_with(&self, disk: MemDisk, before: &[Entry], snapshot: usize) -> MemDisk {
         let ids = wal::Metadata { node_id: 1, cluster_id: 9 };
         let mut log =
             Wal::create(disk.clone(), "/wal".as_ref(), &ids, options().log).expect("a WAL");
@@ -130,11 +130,11 @@ impl History {
     }
 }
 
-pub(crate) fn put(key: u8, value: &'static str) -> pb::PutRequest {
+pub fn put(key: u8, value: &'static str) -> pb::PutRequest {
     pb::PutRequest { key: vec![key].into(), value: value.into(), ..Default::default() }
 }
 
-pub(crate) fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk {
+pub fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk {
     let (mut backend, mut committer) = database(&disk);
     edit(&mut backend);
     committer.commit(backend.freeze().expect("rows")).expect("a commit");
@@ -142,7 +142,7 @@ pub(crate) fn change(disk: MemDisk, edit: impl FnOnce(&mut Backend)) -> MemDisk 
 }
 
 /// Removes the checksums and the last request, as any commit by etcd does.
-pub(crate) fn as_of_etcd(disk: MemDisk) -> MemDisk {
+pub fn as_of_etcd(disk: MemDisk) -> MemDisk {
     let file = database(&disk).1.view();
     let pages = bolt::Options { page_size: 1024, map_bytes: 0, alloc_bytes: 0, no_sync: false };
     let mut copy = bolt::Db::open(disk.clone(), &files(&disk).snap_dir().join("db.tmp"), pages)
