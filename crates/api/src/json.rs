@@ -6,6 +6,7 @@
 //! bytes are base64. The error messages are Go's.
 
 mod base64;
+mod conditions;
 mod decode;
 mod encode;
 mod number;

@@ -1,14 +1,15 @@
 //! Converts a JSON value to an encoded message.
 
 use super::string::{self, StringError};
-use super::{Error, MESSAGE_DEPTH_MAX, VALUE_DEPTH_MAX, base64, number};
+use super::{Error, MESSAGE_DEPTH_MAX, VALUE_DEPTH_MAX, base64, conditions, number};
 use crate::schema::{Field, Kind, Message};
 use crate::wire::append_varint;
 
 /// Converts `text`, which is one complete JSON value, to an encoded message.
 ///
 /// # Errors
-/// The errors of Go's `protojson`, and [`Error::TooDeep`] at a depth that Go would still accept.
+/// The errors of Go's `protojson`, [`Error::TooDeep`] at a depth that Go would still accept, and
+/// [`Error::Invalid`] for a misspelt condition.
 pub fn decode(message: &Message, text: &[u8]) -> Result<Vec<u8>, Error> {
     let mut decoder =
         Decoder { text, offset: 0, out: Vec::new(), prefixes: Vec::new(), prefix_bytes: 0 };
@@ -59,6 +60,7 @@ impl Decoder<'_> {
         self.offset += 1;
         let mut seen_fields: u64 = 0;
         let mut set_oneofs: Vec<&str> = Vec::new();
+        let mut unknown_fields = Vec::new();
         let mut is_first = true;
         while self.has_next(b'}', &mut is_first)? {
             let MemberName { start, name } = self.name()?;
@@ -69,7 +71,12 @@ impl Decoder<'_> {
             let Some((index, field)) =
                 index.and_then(|offset| Some((offset, message.fields.get(offset)?)))
             else {
+                self.peek();
+                let value_start = self.offset;
                 self.skip_value()?;
+                if conditions::has_conditions(message) {
+                    unknown_fields.push((start, name, &self.text[value_start..self.offset]));
+                }
                 continue;
             };
             let bit = 1_u64.checked_shl(u32::try_from(index).unwrap_or(u32::MAX)).unwrap_or(0);
@@ -91,9 +98,43 @@ impl Decoder<'_> {
                 }
                 set_oneofs.push(oneof);
             }
+            self.check_enum(message, field)?;
             if field.is_list { self.list(field, depth)? } else { self.value(field, depth)? }
         }
+        let lacks = |field: &Field| match field.oneof {
+            Some(oneof) => !set_oneofs.contains(&oneof),
+            None => {
+                let index = message.fields.iter().position(|other| other.number == field.number);
+                index.is_some_and(|index| seen_fields & (1 << index) == 0)
+            }
+        };
+        for (start, name, value) in unknown_fields {
+            if conditions::replaces_field(message, &name, value, lacks) {
+                let detail = format!("unknown field {} in a condition", self.token_at(start));
+                return Err(self.value_error(start, &detail));
+            }
+        }
         Ok(())
+    }
+
+    /// Rejects an unknown name for the value of an enum if that would change a condition.
+    fn check_enum(&self, message: &Message, field: &Field) -> Result<(), Error> {
+        let Kind::Enum(values) = field.kind else { return Ok(()) };
+        let rest = self.text.get(self.offset..).filter(|rest| rest.starts_with(b"\""));
+        let Some(Ok(string::Decoded { string: name, .. })) = rest.map(string::read) else {
+            return Ok(());
+        };
+        let names = Vec::from_iter(values.values.iter().map(|(name, _)| *name));
+        if names.contains(&name.as_str()) || !conditions::changes_enum(message, &name, names[0]) {
+            return Ok(());
+        }
+        let raw = self.token_at(self.offset);
+        let detail = format!(
+            "invalid value for enum field {}: {raw}; use {}",
+            field.json_name,
+            names.join(", ")
+        );
+        Err(self.value_error(self.offset, &detail))
     }
 
     fn list(&mut self, field: &Field, depth: usize) -> Result<(), Error> {
