@@ -18,6 +18,6 @@ mod table;
 mod term_checkpoint;
 
 pub use lessor::{Error, LEASE_TTL_MAX, Lessor, RestoreError, ttl_min};
-pub use primary::{CHECKPOINT_INTERVAL, Primary};
+pub use primary::{CHECKPOINT_INTERVAL, FIRST_CHECKPOINT_AFTER, Primary};
 pub use table::{Lease, Reader, Table};
 pub use term_checkpoint::Succession;

@@ -11,7 +11,7 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time from an election to the first checkpoints. It then doubles up to the interval, so that
 /// leases also expire if no leader lasts for that long.
 // DIFF(etcd): in etcd, a new leader waits for a whole interval.
-const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
+pub const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
 /// The grace period between finding an expired lease and returning it for revocation. If the
 /// process was suspended, the keep-alives that have waited in its sockets arrive meanwhile.
 const EXPIRY_GRACE_PERIOD: Duration = Duration::from_millis(100);

@@ -27,6 +27,7 @@ mod index_cache;
 mod knobs;
 mod large_hosts;
 mod leaders;
+mod leases;
 mod live_settings;
 mod locks;
 mod memory_lock;

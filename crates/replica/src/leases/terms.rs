@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use lease::Succession;
+use lease::{FIRST_CHECKPOINT_AFTER, Succession};
 
 use crate::Options;
 
@@ -27,9 +27,17 @@ pub(crate) struct Terms {
     led: Option<(u64, u32)>,
     /// The same ticks for the leader before it.
     previous_ticks: Option<u32>,
+    /// Whether the member has started as the only voter, which has led the term before.
+    is_resumed: bool,
 }
 
 impl Terms {
+    /// The terms of an only voter that has led `term`, and starts again. If etcd has run meanwhile,
+    /// this is etcd's term, which has no checkpoints.
+    pub(crate) fn resuming(term: u64) -> Self {
+        Self { term, is_trusted: true, trusted_since: term, is_resumed: true, ..Self::default() }
+    }
+
     /// Returns whether `term` is the latest.
     fn enter(&mut self, term: u64) -> bool {
         if term > self.term {
@@ -77,7 +85,8 @@ impl Terms {
     }
 
     /// What this member knows as the leader of `term`. It expects its term to last about as long as
-    /// the one before, so an election in a stable cluster causes no checkpoints.
+    /// the one before, so an election in a stable cluster causes no checkpoints. After a restart it
+    /// does not know how long that was.
     pub(crate) fn succession(&self, term: u64, options: &Options) -> Succession {
         // The former leader may have been silent for the last election timeout.
         let interval = |ticks: u32| {
@@ -87,7 +96,10 @@ impl Terms {
         Succession {
             term,
             trusted_since: if term == self.term { self.trusted_since } else { term },
-            checkpoint_interval: self.previous_ticks.map(interval),
+            checkpoint_interval: self
+                .previous_ticks
+                .map(interval)
+                .or(self.is_resumed.then_some(FIRST_CHECKPOINT_AFTER)),
         }
     }
 }

@@ -124,6 +124,7 @@ impl Replica {
         let mut last_conf_change_index = 0;
         let mut initial_peers = None;
         let mut backlog = options.log_bytes.map(|bytes| Backlog::new(bytes, 0));
+        let mut terms = Terms::default();
         match boot {
             Boot::New(peers) => {
                 // Raft writes one configuration change for each initial member.
@@ -133,6 +134,9 @@ impl Replica {
             Boot::Join => {}
             Boot::Restart { mut hard_state, before_first, entries, conf_state, applied: index } => {
                 applied = index;
+                if hard_state.vote == options.id && conf_state.voters == [options.id] {
+                    terms = Terms::resuming(hard_state.term);
+                }
                 if !known_bug!("torn-write-revives-old-membership") {
                     hard_state.commit = hard_state.commit.max(last_settled_change(&entries));
                 }
@@ -160,7 +164,7 @@ impl Replica {
             ),
             forwarded: Forwarded::new(options.change_ticks),
             leases: None,
-            terms: Terms::default(),
+            terms,
             leaders_users: LeadersUsers::default(),
             wal_writes: PendingWalWrites::default(),
             backlog,

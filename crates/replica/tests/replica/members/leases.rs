@@ -359,7 +359,7 @@ fn only_a_live_lease_is_confirmed_without_a_round_trip() {
 /// The successor is elected just after the last confirmation, and its clock may leap before the
 /// former leader's last response.
 #[test]
-fn a_successor_honours_what_a_leader_that_is_cut_off_acknowledges() {
+fn a_later_leader_honours_what_a_leader_that_is_cut_off_acknowledges() {
     for clock_jump in [Duration::ZERO, Duration::from_secs(60)] {
         let mut former = Leader::new();
         former.propose([grant(1, 3)]);
