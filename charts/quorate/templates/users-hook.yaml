@@ -13,7 +13,7 @@ spec:
     - name: users
       {{- include "quorate.container" . | nindent 6 }}
       # The login waits for the cluster.
-      command: [etcdctl, auth, apply, /etc/etcd/users/users.json, --dial-timeout=1m, --command-timeout=30s]
+      command: [etcdctl, auth, apply, /etc/etcd/users/users.json, --marker-role=managed-by-helm, --dial-timeout=1m, --command-timeout=30s]
       env:
         {{- include "quorate.toolEnv" . | nindent 8 }}
       resources:

@@ -51,7 +51,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::catalog::timeline_ids;
-use crate::{Discontinuity, Error, Result, Retention, Store, local_db, store};
+use crate::{Discontinuity, Error, Result, Retention, Store, local_db};
 use base_scheduler::{BaseScheduler, PendingSnapshot};
 use clock::Clock;
 use election::Election;
@@ -143,14 +143,6 @@ fn log_startup(store: &Store) {
     let encryption =
         if labels.is_empty() { "none".to_owned() } else { format!("to {}", labels.join(" ")) };
     info!(store = store.name(), encryption, "starting the follower");
-    if let Some(variable) = store::endpoint_variable()
-        && store.is_new_directory()
-    {
-        warn!(
-            variable,
-            "the new store is a local directory, although an endpoint for S3 is set. For a bucket, write s3://BUCKET/PREFIX"
-        );
-    }
 }
 
 async fn run_terms(

@@ -26,7 +26,6 @@ use crate::object::{Object, parse};
 use crate::{Discontinuity, Encryption, Error, Loss, Result, TimelineId};
 use list::Lister;
 pub(crate) use list::ObjectRange;
-pub(crate) use location::endpoint_variable;
 
 /// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys
 /// comes near it.
@@ -55,7 +54,6 @@ pub struct StoreOptions {
 pub struct Store {
     name: String,
     arguments: String,
-    is_new_directory: bool,
     clients: Clients,
     scratch: Arc<ScratchSpace>,
     timeout: Duration,
@@ -71,7 +69,7 @@ pub struct Store {
 impl Store {
     /// Opens a directory, or `s3://BUCKET/PREFIX` with the settings in the variables `AWS_*`.
     pub fn open(location: &std::path::Path, options: &StoreOptions) -> Result<Self> {
-        let location::Description { name, is_new_directory } = location::describe(location);
+        let name = location::describe(location);
         let clients = location::open(location, options).map_err(|error| {
             Error::Rejected(format!("cannot open the store {location:?}: {error}"))
         })?;
@@ -80,7 +78,6 @@ impl Store {
         Ok(Self {
             name,
             arguments: "STORE".to_owned(),
-            is_new_directory,
             clients,
             scratch: ScratchSpace::new(std::env::temp_dir()),
             timeout: options.timeout,
@@ -115,11 +112,6 @@ impl Store {
 
     pub(crate) fn is_directory(&self) -> bool {
         matches!(self.clients.lister, Lister::Directory(_))
-    }
-
-    /// Whether the store is a local directory that was absent or empty when it was opened.
-    pub(crate) fn is_new_directory(&self) -> bool {
-        self.is_new_directory
     }
 
     /// The keys with which the store was opened.

@@ -25,6 +25,9 @@ pub(crate) struct Verification {
     /// The number of the newest timeline that it has seen; 0 in old stores.
     #[prost(uint64, tag = "3")]
     pub(crate) timeline: u64,
+    /// Whether it could not decrypt the newest base snapshot, and so has checked only checksums.
+    #[prost(bool, tag = "4")]
+    pub(crate) lacked_key: bool,
 }
 
 impl VerificationKind {
@@ -45,8 +48,16 @@ impl VerificationKind {
     ///
     /// # Errors
     /// If the store rejects the write.
-    pub async fn record(self, store: &Store, timeline: u64, has_passed: bool) -> Result {
-        store.put(&self.path(), &Verification { time: now(), has_passed, timeline }).await
+    pub async fn record(
+        self,
+        store: &Store,
+        timeline: u64,
+        has_passed: bool,
+        lacked_key: bool,
+    ) -> Result {
+        store
+            .put(&self.path(), &Verification { time: now(), has_passed, timeline, lacked_key })
+            .await
     }
 
     /// The last verification of this kind, if the store knows of one.

@@ -169,7 +169,7 @@ pub use op::{
     Put, PutResponse, ResponseOp, Txn, TxnResponse, prefix_end,
 };
 pub use security::Tls;
-pub use snapshot::{SavedSnapshot, Snapshot, SnapshotProgress};
+pub use snapshot::{DownloadedSnapshot, SavedSnapshot, Snapshot, SnapshotProgress};
 #[cfg(feature = "tls")]
 pub use tls::Failure as TlsFailure;
 pub use watch::{Event, EventType, KeyValue, Watch, WatchResponse, Watcher};

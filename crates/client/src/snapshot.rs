@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -72,9 +72,18 @@ impl Client {
     pub async fn snapshot_save(
         &self,
         path: impl AsRef<Path>,
-        mut progress: impl FnMut(SnapshotProgress),
+        progress: impl FnMut(SnapshotProgress),
     ) -> Result<SavedSnapshot> {
-        let path = path.as_ref();
+        self.snapshot_download(path.as_ref(), progress).await?.keep().await
+    }
+
+    /// The part of [`Client::snapshot_save`] before the file gets its name.
+    #[doc(hidden)]
+    pub async fn snapshot_download(
+        &self,
+        path: &Path,
+        mut progress: impl FnMut(SnapshotProgress),
+    ) -> Result<DownloadedSnapshot> {
         let mut part = PartFile::create(path)?;
         let mut snapshot = self.snapshot().await?;
         while let Some(bytes) = snapshot.next().await? {
@@ -85,13 +94,36 @@ impl Client {
                 total_bytes: snapshot.total_bytes.max(part.size),
             });
         }
-        let size = part.size;
+        part.verify()?;
+        Ok(DownloadedSnapshot { part, target: path.to_owned(), version: snapshot.version })
+    }
+}
+
+/// A complete snapshot in its partial file, which is removed unless it is kept.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct DownloadedSnapshot {
+    part: PartFile,
+    target: PathBuf,
+    version: String,
+}
+
+impl DownloadedSnapshot {
+    /// The partial file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        self.part.partial.path()
+    }
+
+    /// Fsyncs the file, and renames it into place.
+    pub async fn keep(self) -> Result<SavedSnapshot> {
+        let Self { part, target, version } = self;
+        let size_bytes = part.size;
         // The fsync and the rename block, so they run on another thread.
-        let target = path.to_owned();
         tokio::task::spawn_blocking(move || part.finish(&target))
             .await
             .map_err(|error| Error::Snapshot(error.to_string()))??;
-        Ok(SavedSnapshot { version: snapshot.version, size_bytes: size })
+        Ok(SavedSnapshot { version, size_bytes })
     }
 }
 
@@ -187,8 +219,8 @@ impl PartFile {
         written.map_err(|error| Error::io("could not write snapshot", error))
     }
 
-    /// Checks the file, fsyncs it, and renames it into place.
-    fn finish(mut self, target: &Path) -> Result<()> {
+    /// Writes the rest of the file, and checks it against its trailer.
+    fn verify(&mut self) -> Result<()> {
         if self.size % SECTOR_BYTES != TRAILER_BYTES as u64 {
             let text = format!("sha256 checksum not found [bytes: {}]", self.size);
             return Err(Error::Snapshot(text));
@@ -200,6 +232,10 @@ impl PartFile {
             let text = format!("expected sha256 {:?}, got {:?}", self.tail, actual);
             return Err(Error::Snapshot(text));
         }
+        Ok(())
+    }
+
+    fn finish(self, target: &Path) -> Result<()> {
         let synced = self.partial.file().sync_all();
         synced.map_err(|error| Error::io("could not fsync snapshot", error))?;
         let from = self.partial.path().display();

@@ -26,6 +26,9 @@ pub struct BackupReport {
     pub problem: Option<String>,
     /// The outcome of the last verifications of the present timeline.
     pub verification: VerificationState,
+    /// Whether none of them could decrypt the data.
+    #[serde(default)]
+    pub lacked_key: bool,
     /// The time since the last verification. Without one, it counts from the store's first use.
     pub unverified_seconds: u64,
 }

@@ -273,6 +273,13 @@ impl Status {
             age_max_seconds: self.age_max.as_secs(),
             problem,
             verification: state.verification(),
+            lacked_key: state
+                .present_verifications()
+                .iter()
+                .flatten()
+                .map(|last| last.lacked_key)
+                .min()
+                == Some(true),
             unverified_seconds: self.unverified_for(&state).as_secs(),
         })
     }

@@ -74,32 +74,34 @@ pub(crate) fn open(location: &Path, options: &StoreOptions) -> Result<Clients> {
                             s3://BUCKET/PREFIX for a bucket. For a directory, begin the name with ./ or file://"
                     .into());
             }
+            let is_new = options.create && !location.join(OWNER).is_regular_file();
+            if let Some(variable) = endpoint_variable().filter(|_| is_new)
+                && matches!(first, Some(Component::Normal(_)))
+                && !text.starts_with('~')
+            {
+                return Err(format!(
+                    "{variable} is set, so this may be a bucket or a directory. Write s3://BUCKET/PREFIX for a \
+                     bucket. For a directory, begin the name with ./ or /"
+                )
+                .into());
+            }
             open_directory(location, options)
         }
     }
 }
 
-/// A store's location, as log messages report it.
-pub(crate) struct Description {
-    /// The absolute path or the URL.
-    pub(crate) name: String,
-    /// Whether the store is a directory that is missing or empty.
-    pub(crate) is_new_directory: bool,
-}
-
-pub(crate) fn describe(location: &Path) -> Description {
+/// The absolute path or the URL of a store, as log messages report it.
+pub(crate) fn describe(location: &Path) -> String {
     let text = location.to_string_lossy();
     if text.starts_with("s3://") {
-        return Description { name: text.into_owned(), is_new_directory: false };
+        return text.into_owned();
     }
     let path = text.strip_prefix("file://").map_or(location, Path::new);
-    let absolute = fs::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let has_entries = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some());
-    Description { name: absolute.display().to_string(), is_new_directory: !has_entries }
+    fs::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }
 
 /// A variable that names an endpoint for S3, if one is set.
-pub(crate) fn endpoint_variable() -> Option<&'static str> {
+fn endpoint_variable() -> Option<&'static str> {
     let mut names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]
         .into_iter()
         .chain(UNSUPPORTED_ENDPOINT_VARIABLES);

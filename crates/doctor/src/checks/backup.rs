@@ -117,6 +117,9 @@ impl<'a> Store<'a> {
         let unverified_for = format_duration(self.unverified_for);
         let outcome = match verification {
             VerificationState::Never => "has never been verified".to_owned(),
+            VerificationState::Passed if self.report.lacked_key => format!(
+                "had its checksums checked {unverified_for} ago, but without the private key, so no restore is proved"
+            ),
             VerificationState::Passed => format!("was verified {unverified_for} ago"),
             VerificationState::Failed => "has failed its last verification".to_owned(),
         };
@@ -125,7 +128,10 @@ impl<'a> Store<'a> {
         let needs_attention = if self.is_current() { needs_verification } else { !is_protected };
         let remedy = if !self.is_current() {
             Some(RESTART_ADVICE)
-        } else if *verification == VerificationState::Passed && !needs_verification {
+        } else if *verification == VerificationState::Passed
+            && !needs_verification
+            && !self.report.lacked_key
+        {
             None
         } else {
             Some(VERIFY_ADVICE)

@@ -68,6 +68,24 @@ fn members_find_each_other_in_srv_records() {
 }
 
 #[test]
+fn a_host_that_does_not_resolve_yet_is_an_initial_member() {
+    let cluster = Cluster::start("srv-late", 0, &["--discovery-srv=a.test"]);
+    let host = cluster.host.to_string();
+    let hosts = [(0, &*host), (1, &*host), (2, "late.invalid")];
+    let records = hosts.map(|(number, host)| {
+        ("_etcd-server._tcp.a.test", record(host, cluster.place(number).peer_port()))
+    });
+    let dns = serve(records).expect("a server");
+    let launch = |number| member(&cluster, number).env(srv::SERVERS_VARIABLE, &dns);
+    let _first = launch(0).start_waiting();
+    let second = launch(1).start();
+    let request = api::etcdserverpb::MemberListRequest::default();
+    let list: api::etcdserverpb::MemberListResponse =
+        second.client().call("Cluster/MemberList", &request).expect("a list");
+    assert_eq!(list.members.len(), 3);
+}
+
+#[test]
 fn a_token_admits_as_many_members_as_its_size_says() {
     let scratch = Scratch::new("service");
     let cluster = Cluster::start("token", 0, &[]);

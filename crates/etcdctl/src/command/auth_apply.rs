@@ -8,7 +8,7 @@ use std::path::Path;
 
 use client::auth::{KeyRange, Permission};
 use client::{Client, EtcdError};
-use cobra::Command;
+use cobra::{Command, Flag};
 
 use self::file::{DesiredState, ROOT, User, has_same_range};
 use crate::exit::{ERROR, Exit, INVALID_INPUT};
@@ -21,6 +21,7 @@ pub(crate) const COMMAND: Command<Action> = Command::<Action>::new(
     run,
 )
 .long(LONG)
+.flags(&[Flag::text("marker-role", "An empty role that each user of the file gets. Users that have it and are no longer in the file are deleted")])
 .extra();
 
 const LONG: &str = r#"Applies RBAC users and roles from a JSON file, and enables authentication. The command is idempotent: it
@@ -36,13 +37,28 @@ A new user without a passwordFile authenticates with a client certificate. An ex
 fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "auth apply needs a file as its argument")?;
     let desired = DesiredState::read(Path::new(&session.arg(0)));
-    let desired = desired.map_err(|reason| Exit::new(INVALID_INPUT, reason).printable())?;
+    let mut desired = desired.map_err(|reason| Exit::new(INVALID_INPUT, reason).printable())?;
+    let marker = Some(session.input.text("marker-role")).filter(|role| !role.is_empty());
+    if let Some(marker) = &marker {
+        if marker == ROOT || desired.roles.insert(marker.clone(), Vec::new()).is_some() {
+            return Err(Exit::arguments("--marker-role must name a role of its own"));
+        }
+        let users = desired.users.iter_mut().filter(|(name, _)| *name != ROOT);
+        users.for_each(|(_, user)| user.roles.push(marker.clone()));
+    }
     let client = session.timed_client()?;
     let has_certificate = session.access().tls.as_ref().is_some_and(tls::Options::has_cert);
-    session.wait(apply(&client, &desired, has_certificate)).map_err(Exit::printable)
+    session
+        .wait(apply(&client, &desired, marker.as_ref(), has_certificate))
+        .map_err(Exit::printable)
 }
 
-async fn apply(client: &Client, desired: &DesiredState, has_certificate: bool) -> Result<(), Exit> {
+async fn apply(
+    client: &Client,
+    desired: &DesiredState,
+    marker: Option<&String>,
+    has_certificate: bool,
+) -> Result<(), Exit> {
     let users = client.user_list().await.map_err(|error| match error.is(EtcdError::UserEmpty) {
         true => Exit::new(ERROR, format!("{error}; authentication is on, so add --user root")),
         false => error.into(),
@@ -64,6 +80,12 @@ async fn apply(client: &Client, desired: &DesiredState, has_certificate: bool) -
         let text = format!("the role {role:?} is neither in the file nor in the cluster");
         return Err(Exit::new(INVALID_INPUT, text));
     }
+    // A role with permissions is in use, and so are the users that have it.
+    if let Some(marker) = marker.filter(|marker| roles.contains(marker))
+        && !client.role_get(marker).await?.perm.is_empty()
+    {
+        return Err(Exit::arguments("--marker-role must name a role without permissions"));
+    }
     for (role, permissions) in &desired.roles {
         if !roles.contains(role) {
             client.role_add(role).await?;
@@ -75,6 +97,14 @@ async fn apply(client: &Client, desired: &DesiredState, has_certificate: bool) -
     for (name, user) in &desired.users {
         let result = set_user(client, name, user, users.contains(name)).await;
         result.map_err(|error| Exit::new(ERROR, format!("user {name:?}: {error}")))?;
+    }
+    for name in users.iter().filter(|name| *name != ROOT && !desired.users.contains_key(*name)) {
+        if let Some(marker) = marker
+            && client.user_get(name).await?.roles.contains(marker)
+        {
+            client.user_delete(name).await?;
+            report(&format!("User {name} deleted"));
+        }
     }
     if !is_enabled {
         client.auth_enable().await?;

@@ -1,6 +1,7 @@
 //! The command `make-mirror`.
 
 mod extra_keys;
+mod record;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -90,9 +91,9 @@ impl Mirror {
         let mut syncer = Syncer::new(source, self.prefix.clone()).revision(start_revision);
         if start_revision == 0 {
             let response = source.get(self.prefix.clone()).prefix().count_only().await?;
-            let revision = response.header.map_or(0, |header| header.revision);
-            extra_keys::delete(self, source, revision, self.policy).await?;
-            syncer = syncer.revision(revision);
+            let header = response.header.unwrap_or_default();
+            extra_keys::delete(self, source, header, self.policy).await?;
+            syncer = syncer.revision(header.revision);
             let mut initial_sync = syncer.sync_base().await?;
             while let Some(chunk) = initial_sync.next().await? {
                 for kv in chunk.kvs {

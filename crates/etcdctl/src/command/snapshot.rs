@@ -42,7 +42,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let mut unconfirmed_file = file.clone();
     unconfirmed_file.as_mut_os_string().push(UNCONFIRMED_SUFFIX);
     let saved = session.wait(async {
-        let report_progress = |progress: SnapshotProgress| {
+        let mut report_progress = |progress: SnapshotProgress| {
             if !has_started {
                 has_started = true;
                 log_created(&part_path);
@@ -53,7 +53,13 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
             bar.set(progress.received_bytes, progress.total_bytes);
         };
         let saving = async {
-            let freshness = freshness::check(&client, &endpoint, session.timeout()).await?;
+            let mut freshness = freshness::check(&client, &endpoint, session.timeout()).await?;
+            if let Freshness::Current(revision) = freshness {
+                match freshness::download(&client, &file, revision, &mut report_progress).await? {
+                    Ok(snapshot) => return Ok((snapshot.keep().await?, freshness)),
+                    Err(doubt) => freshness = Freshness::Unconfirmed(doubt),
+                }
+            }
             let is_unconfirmed = matches!(freshness, Freshness::Unconfirmed(_));
             let target = if is_unconfirmed { &unconfirmed_file } else { &file };
             Ok((client.snapshot_save(target, report_progress).await?, freshness))
@@ -79,7 +85,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         .text("etcd-version", &saved.version);
     log::write(record);
     match freshness {
-        Freshness::Current => {}
+        Freshness::Current(_) => {}
         Freshness::Survivor => output::stderr(
             "Warning: too many voters are down for a quorum, so the snapshot has only the writes that had reached this member.\n",
         ),

@@ -1,6 +1,7 @@
 //! Tests of the `etcdctl` binary, most of them without a member. Servers with canned responses
 //! stand in for a member's HTTP endpoints.
 
+mod auth_apply;
 mod commands;
 mod completion;
 mod discovery;

@@ -65,12 +65,15 @@ fn a_mirror_deletes_the_keys_that_the_source_has_deleted_meanwhile() {
         let keys = at(&[&to], "get a z --keys-only").stdout;
         Vec::from_iter(keys.split_whitespace()).join(" ")
     };
-    run(&to, &["put d/own mine", "put outside mine"]);
-    run(&from, &["put s/own theirs", "del s/own"]);
-    assert_eq!(mirror("", "too large"), "d/a d/b d/c d/own outside");
+    // The destination's own key has the value that the source has deleted.
+    run(&to, &["put d/own same", "put outside mine"]);
+    run(&from, &["put s/own same", "del s/own"]);
+    assert_eq!(mirror("", "no record of an earlier mirror"), "d/own outside");
+    assert_eq!(mirror(" --extra-keys=keep", "too large"), "d/a d/b d/c d/own outside");
     run(&from, &["put s/a 2", "del s/a"]);
     assert_eq!(mirror("", "too large"), "d/b d/c d/own outside");
 
+    run(&to, &["put d/own mine"]);
     run(&from, &["compaction 9", "del s/b"]);
     assert_eq!(mirror("", "1 keys that the source lacks"), "d/b d/c d/own outside");
     assert_eq!(mirror(" --extra-keys=keep", "too large"), "d/b d/c d/own outside");

@@ -88,7 +88,8 @@ impl Run {
 /// Runs etcdctl. Without `--endpoints`, its endpoint is [`down`] and not etcd's default port.
 pub(crate) fn etcdctl(args: &[&str]) -> Run {
     let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    command.env_clear().args(args);
+    let state = format!("{}/state-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    command.env_clear().env("XDG_STATE_HOME", state).args(args);
     if !args.iter().any(|arg| arg.starts_with("--endpoints")) {
         command.env("ETCDCTL_ENDPOINTS", down());
     }

@@ -265,6 +265,12 @@ fn age(input: &Input, flag: &str) -> Result<Duration> {
     backup::parse_age(&input.text(flag)).map_err(|error| invalid(flag, error))
 }
 
+/// Why a `--keep` such as `6m` is not followed: it would delete months of history if it meant months.
+fn doubt_about_keep(input: &Input) -> Option<String> {
+    let count: u32 = input.text("keep").trim().strip_suffix(['m', 'M'])?.trim().parse().ok()?;
+    Some(format!("m may mean minutes or months. Write {count}min, or the days, such as 183d"))
+}
+
 /// Reads `--keep` and `--keep-daily`. The latter is rejected if it has no effect, unless it is at
 /// least `warn_only_from`.
 fn retention(input: &Input, warn_only_from: Duration) -> Result<Retention> {

@@ -16,13 +16,24 @@ use tracing::warn;
 use super::cache::AGE_MAX;
 use super::members::Caller;
 
-/// `None` while leasing is suspended.
-pub(super) struct KeyLeases(RefCell<Option<Leasing>>);
+pub(super) struct KeyLeases {
+    client: Client,
+    prefix: String,
+    /// `None` while leasing is suspended.
+    leasing: RefCell<Option<Leasing>>,
+}
 
 impl KeyLeases {
     pub(super) fn start(client: Client, prefix: String) -> Rc<Self> {
-        let leases = Rc::new(Self(RefCell::new(Some(Leasing::new(&client, prefix.as_str())))));
-        tokio::task::spawn_local(Rc::clone(&leases).poll_auth_status(client, prefix));
+        let leasing = RefCell::new(Some(Leasing::new(&client, prefix.as_str())));
+        let leases = Rc::new(Self { client, prefix, leasing });
+        let polled = Rc::clone(&leases);
+        tokio::task::spawn_local(async move {
+            loop {
+                polled.follow_auth_status().await;
+                tokio::time::sleep(AGE_MAX).await;
+            }
+        });
         leases
     }
 
@@ -33,7 +44,11 @@ impl KeyLeases {
         relay: &Relay,
         op: Op,
     ) -> Result<OpResponse, Status> {
-        let leasing = self.0.borrow().clone();
+        // Another proxy may already have noticed that authentication is off, and hold leases.
+        if self.leasing.borrow().is_none() && !matches!(op, Op::Get(_)) {
+            self.follow_auth_status().await;
+        }
+        let leasing = self.leasing.borrow().clone();
         match (leasing, &caller.token) {
             (Some(leasing), None) => return leasing.execute(op).await.map_err(relay::status),
             // While authentication is off, members ignore tokens. Such writes must respect leases.
@@ -49,22 +64,19 @@ impl KeyLeases {
     }
 
     pub(super) fn suspend(&self) {
-        if self.0.take().is_some() {
+        if self.leasing.take().is_some() {
             warn!("--experimental-leasing-prefix has no effect while authentication is on");
         }
     }
 
-    async fn poll_auth_status(self: Rc<Self>, client: Client, prefix: String) {
-        loop {
-            match client.get(prefix.as_str()).count_only().await {
-                Ok(_) => {
-                    let resume = || Leasing::new(&client, prefix.as_str());
-                    self.0.borrow_mut().get_or_insert_with(resume);
-                }
-                Err(error) if is_auth_required(&error) => self.suspend(),
-                Err(_) => {}
+    async fn follow_auth_status(&self) {
+        match self.client.get(self.prefix.as_str()).count_only().await {
+            Ok(_) => {
+                let resume = || Leasing::new(&self.client, self.prefix.as_str());
+                self.leasing.borrow_mut().get_or_insert_with(resume);
             }
-            tokio::time::sleep(AGE_MAX).await;
+            Err(error) if is_auth_required(&error) => self.suspend(),
+            Err(_) => {}
         }
     }
 }

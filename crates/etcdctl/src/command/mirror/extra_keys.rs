@@ -1,8 +1,10 @@
 //! Finds the keys that only the destination of a mirror has, and deletes those that the source has
 //! deleted while the mirror was not running.
 //!
-//! Such a key is a stale copy if the source's history has it with the same value. Otherwise it is
-//! the destination's own, as after a merge. Only a complete history can prove that.
+//! Such a key is a stale copy if it was written after this mirror first ran, and the source's
+//! history has it with the same value. Otherwise it is the destination's own, as after a merge.
+//! Without a [`Record`] or a complete history that may be unknown, and the mirror then deletes
+//! nothing.
 //!
 //! DIFF(etcd): upstream etcdctl keeps all these keys.
 
@@ -11,11 +13,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use client::mirror::Syncer;
-use client::{Client, Compare, Comparison, Delete, Error, EtcdError};
+use client::{Client, Compare, Comparison, Delete, Error, EtcdError, ResponseHeader};
 use cobra::Input;
 use tokio::time::{Instant, timeout};
 
 use super::Mirror;
+use super::record::Record;
 use crate::exit::{ERROR, Exit};
 
 /// How often progress is requested. A member ignores the request while a watcher is catching up.
@@ -58,30 +61,58 @@ struct ExtraKeys<'a> {
     stale: Vec<(Vec<u8>, ExtraKey)>,
 }
 
-/// Deletes the keys that `policy` selects among those that the source lacks at `revision`.
+/// Deletes the keys that `policy` selects among those that the source lacks at the revision of
+/// `header`.
 pub(super) async fn delete(
+    mirror: &Mirror,
+    source: &Client,
+    header: ResponseHeader,
+    policy: Policy,
+) -> Result<(), Exit> {
+    let count = mirror.destination.get(mirror.dest_prefix.clone()).prefix().count_only().await;
+    let destination = match count {
+        Err(_) if policy == Policy::Keep => return Ok(()),
+        count => count.map_err(explain_read)?.header.unwrap_or_default(),
+    };
+    let ids = [header.cluster_id, destination.cluster_id];
+    let record = Record::new(ids, &mirror.prefix, &mirror.dest_prefix);
+    // A later revision is that of a destination that has been emptied since.
+    let first_revision = record.first_revision().filter(|first| *first <= destination.revision);
+    if policy != Policy::Keep {
+        delete_stale(mirror, source, header.revision, policy, first_revision).await?;
+    }
+    if first_revision.is_none() {
+        // Without a record, the next run stops where it is in doubt.
+        let _ = record.store(destination.revision);
+    }
+    Ok(())
+}
+
+async fn delete_stale(
     mirror: &Mirror,
     source: &Client,
     revision: i64,
     policy: Policy,
+    first_revision: Option<i64>,
 ) -> Result<(), Exit> {
-    if policy == Policy::Keep {
-        return Ok(());
-    }
     let mut keys = ExtraKeys::of_destination(mirror).await.map_err(explain_read)?;
     keys.remove_present(source, revision).await?;
     if policy == Policy::DeleteAll {
         keys.stale.extend(std::mem::take(&mut keys.unexplained));
     }
+    keys.unexplained.retain(|_, key| Some(key.mod_revision) > first_revision);
     if !keys.search_history(source, revision).await?
         && let Some(example) = keys.unexplained.keys().next()
     {
-        let message = format!(
-            "the destination has {} keys that the source lacks, such as {}. The source's history is compacted or cannot be read, so it does not show whether they were deleted there. Nothing was written. Add --extra-keys=delete for an exact copy, or --extra-keys=keep for a merge",
-            keys.unexplained.len(),
-            gotext::quote(example)
-        );
-        return Err(Exit::new(ERROR, message));
+        let cause = "The source's history is compacted or cannot be read, so it does not show whether they were deleted there";
+        return Err(in_doubt(keys.unexplained.len(), example, cause));
+    }
+    if let Some((example, _)) = keys.stale.first()
+        && first_revision.is_none()
+        && policy == Policy::DeleteStale
+    {
+        let cause = "The source has deleted keys with these names and values, but this machine has no record of an earlier mirror, so they may be the destination's own";
+        return Err(in_doubt(keys.stale.len(), example, cause));
     }
     for (key, ExtraKey { mod_revision, .. }) in keys.stale {
         let is_unchanged = Compare::mod_revision(key.clone(), Comparison::Equal, mod_revision);
@@ -89,6 +120,14 @@ pub(super) async fn delete(
         mirror.add_mirrored_keys(response.succeeded.into());
     }
     Ok(())
+}
+
+fn in_doubt(count: usize, example: &[u8], cause: &str) -> Exit {
+    let message = format!(
+        "the destination has {count} keys that the source lacks, such as {}. {cause}. Nothing was written. Add --extra-keys=delete for an exact copy, or --extra-keys=keep for a merge",
+        gotext::quote(example)
+    );
+    Exit::new(ERROR, message)
 }
 
 fn explain_read(error: Error) -> Exit {

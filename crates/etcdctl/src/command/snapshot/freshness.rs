@@ -7,22 +7,28 @@
 //! DIFF(etcd): upstream etcdctl takes the snapshot of a member that is cut off for a backup.
 
 use std::io::ErrorKind;
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
 use client::cluster::Member;
-use client::{Client, Error, EtcdError};
+use client::{Client, DownloadedSnapshot, Error, EtcdError, SnapshotProgress};
 use cluster::Url;
 use futures_util::future::{join, join_all};
+use platform::{Disk as _, Open, OsDisk};
 
 /// How long the read runs alone. Members log a connection that ends without a request, so those of
 /// a healthy cluster are not probed.
 const PROBE_DELAY: Duration = Duration::from_secs(1);
+/// The first and the longest delay before a download is repeated. Together they outlast an
+/// election.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// What is known about a member's data.
 pub(super) enum Freshness {
-    /// It has every write that was acknowledged before.
-    Current,
+    /// It has every write that was acknowledged before, and so this revision; 0 if that is unknown.
+    Current(i64),
     /// Too many voters are down for any quorum, so no cluster goes on without this member.
     Survivor,
     /// It may be stale. The linearizable read has failed with this error.
@@ -59,20 +65,57 @@ pub(super) async fn check(
         },
     };
     Ok(match result {
-        Ok(()) => Freshness::Current,
+        Ok(revision) => Freshness::Current(revision),
         Err(_) if is_survivor => Freshness::Survivor,
         Err(error) => Freshness::Unconfirmed(error),
     })
 }
 
-/// Makes a linearizable read. A learner rejects that RPC, but makes such a read for a health check.
-async fn catch_up(client: &Client, endpoint: &str) -> client::Result<()> {
+/// Downloads a snapshot that has `revision`. A proxy or a load balancer may have sent the read to
+/// one member, and send this request to another, which is behind or has no leader. Fails with that
+/// doubt if it happens again and again.
+pub(super) async fn download(
+    client: &Client,
+    path: &Path,
+    revision: i64,
+    mut progress: impl FnMut(SnapshotProgress),
+) -> client::Result<Result<DownloadedSnapshot, Error>> {
+    let client = client.with_require_leader();
+    let mut delay = RETRY_DELAY;
+    loop {
+        let doubt = match client.snapshot_download(path, &mut progress).await {
+            Ok(snapshot) if !is_behind(snapshot.path(), revision) => return Ok(Ok(snapshot)),
+            Ok(_) => Error::Unexpected("a snapshot without the latest revision"),
+            Err(error) if error.is(EtcdError::NoLeader) => error,
+            Err(error) => return Err(error),
+        };
+        if delay > RETRY_DELAY_MAX {
+            return Ok(Err(doubt));
+        }
+        tokio::time::sleep(delay).await;
+        delay *= 2;
+    }
+}
+
+/// A mounted bucket may not let the file be read yet. The member has at least had a leader then.
+fn is_behind(snapshot: &Path, revision: i64) -> bool {
+    let file = OsDisk.open(snapshot, Open::Read).ok();
+    let database = file.and_then(|file| bolt::read_file(file, snapshot).ok());
+    let stored =
+        database.map(|database| mvcc::stored_revision(&backend::Reader::of_file(database)));
+    // A store without records is at revision 1.
+    matches!(stored, Some(Ok(stored)) if stored.max(1) < revision)
+}
+
+/// Makes a linearizable read, and returns its revision. A learner rejects that RPC, but makes such
+/// a read for a health check.
+async fn catch_up(client: &Client, endpoint: &str) -> client::Result<i64> {
     match client.get("health").count_only().await {
         Err(error) if error.is(EtcdError::NotSupportedForLearner) => {
             let response = client.http(endpoint, "/readyz/linearizable_read", None).await;
-            if response.is_ok_and(|response| response.status == 200) { Ok(()) } else { Err(error) }
+            if response.is_ok_and(|response| response.status == 200) { Ok(0) } else { Err(error) }
         }
-        result => result.map(drop),
+        result => Ok(result?.header.map_or(0, |header| header.revision)),
     }
 }
 

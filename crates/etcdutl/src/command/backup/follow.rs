@@ -39,9 +39,13 @@ fn options(input: &Input) -> Result<FollowOptions> {
     }
     // A backup process that does not start backs up nothing, so it rejects only what cannot be
     // meant as days.
-    let retention = if input.changed("keep") { Some(retention(input, DAY)?) } else { None };
+    let mut retention = if input.changed("keep") { Some(retention(input, DAY)?) } else { None };
     if retention.is_none() && input.changed("keep-daily") {
         return Err(invalid("keep-daily", "it needs --keep"));
+    }
+    if let Some(doubt) = super::doubt_about_keep(input) {
+        crate::log::warn(&format!("nothing is pruned, because of --keep: {doubt}"), &[]);
+        retention = None;
     }
 
     let urls = input.list("listen-metrics-urls");

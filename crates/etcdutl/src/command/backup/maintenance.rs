@@ -124,6 +124,9 @@ pub(super) fn fail_for_problems(catalog: &Catalog, extra_problems: &[Error]) -> 
 
 pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
     let retention = retention(input, Duration::MAX)?;
+    if let Some(doubt) = super::doubt_about_keep(input) {
+        return Err(invalid("keep", doubt));
+    }
     let merge_after = age(input, "merge-after")?.as_nanos().try_into().unwrap_or(i64::MAX);
     let dropped_timelines = input.list("drop-timeline");
     let dropped_timelines = dropped_timelines

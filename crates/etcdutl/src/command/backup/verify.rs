@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use backup::{Catalog, Error, PointSpec, RestoreReport, VerificationKind, format_time};
+use backup::{
+    BaseSnapshot, Catalog, Error, PointSpec, RestoreReport, VerificationKind, format_time,
+};
 use cobra::Input;
 use serde_json::json;
 
@@ -26,9 +28,14 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     // One timeline or an earlier point says nothing about the backup as a whole.
     let is_whole = input.uint("timeline") == 0 && matches!(at, None | Some(PointSpec::Latest));
     let newest = catalog.timelines.last().map_or(0, |timeline| timeline.id.number);
+    let lacked_key = undecryptable_base(&session, &catalog).is_some();
     if is_whole
-        && let Err(error) =
-            session.runtime.block_on(kind.record(&session.store, newest, result.is_ok()))
+        && let Err(error) = session.runtime.block_on(kind.record(
+            &session.store,
+            newest,
+            result.is_ok(),
+            lacked_key,
+        ))
     {
         log::warn(&format!("the alerts and the doctor will not learn this result: {error}"), &[]);
     }
@@ -90,7 +97,13 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
         let result = json!({ "last_revision": revision, "undecrypted_bases": undecrypted_bases, "undecrypted_segments": undecrypted_segments });
         return Ok(writeln!(out, "{result}")?);
     }
-    writeln!(out, "The backup is intact. Its last revision is {revision}.")?;
+    match undecryptable_base(session, catalog) {
+        None => writeln!(out, "The backup is intact. Its last revision is {revision}.")?,
+        Some(_) => writeln!(
+            out,
+            "The checksums match up to revision {revision}, but no restore is proved."
+        )?,
+    }
     if undecrypted_bases + undecrypted_segments > 0 {
         writeln!(
             out,
@@ -110,15 +123,18 @@ fn newer_release_failure(revision: i64, storage_version: &str) -> Failure {
     Failure::new(message).with_commands(export_advice)
 }
 
+/// The newest base snapshot, if no given key decrypts it.
+fn undecryptable_base<'a>(session: &Session<'_>, catalog: &'a Catalog) -> Option<&'a BaseSnapshot> {
+    let newest = catalog.timelines.iter().flat_map(|timeline| &timeline.base_snapshots).next_back();
+    newest.filter(|base_snapshot| !session.store.encryption().can_read(&base_snapshot.recipients))
+}
+
 /// A key that cannot decrypt the latest base snapshot would fail when a restore is needed.
 fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
-    let newest = catalog.timelines.iter().flat_map(|timeline| &timeline.base_snapshots).next_back();
-    let undecryptable = newest
-        .filter(|base_snapshot| !session.store.encryption().can_read(&base_snapshot.recipients));
     if !session.input.changed("identity") {
         return Ok(());
     }
-    let Some(base_snapshot) = undecryptable else { return Ok(()) };
+    let Some(base_snapshot) = undecryptable_base(session, catalog) else { return Ok(()) };
     let keys = Vec::from_iter(
         base_snapshot.recipients.iter().map(|label| format!("{}...", label.escape_debug())),
     );

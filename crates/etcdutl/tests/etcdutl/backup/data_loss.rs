@@ -128,7 +128,9 @@ fn other_keys_are_named_and_fail_the_verification() {
 fn misplaced_stores_and_unix_times_get_advice() {
     let mut setup = Setup::new();
     setup.env_vars.push(("AWS_ENDPOINT_URL", format!("http://{}", setup.endpoint)));
-    setup.follow("", "although an endpoint for S3 is set").wait_for_log("stored a base");
+    setup.follow("", "may be a bucket or a directory");
+    setup.env_vars.pop();
+    setup.follow("", "stored a base");
     setup.fails_with(&format!("get --at {}", backup::now() / 1_000_000_000), "write @");
     for (store, reason) in [
         ("~/backups", "expanded the ~"),
@@ -202,6 +204,9 @@ fn a_wrong_clock_or_unit_removes_no_history() {
         setup.fails_with(&format!("prune {flags}"), "m means minutes");
         setup.follow(flags, "Error: invalid --keep-daily");
     }
+    setup.fails_with("prune --keep 6m", "minutes or months");
+    setup.follow("--keep 6m", "nothing is pruned").stop();
+    setup.succeeds("prune --keep 6min");
     setup.fails_with("prune --keep 7d --keep-daily 6d", "shorter than --keep");
     let pruned = setup.with_store(async |store| {
         let retention = Retention { window: Duration::from_secs(3600), daily: Duration::ZERO };

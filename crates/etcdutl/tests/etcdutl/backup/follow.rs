@@ -247,7 +247,8 @@ fn hashes_need_the_key_and_a_backup_process_with_other_keys_does_not_take_over()
     let has_hash = "At revision 2, the data has the hash";
     wait_for(has_hash, || setup.run("verify --restore --identity right").1);
     backup_process.stop();
-    assert!(setup.succeeds("verify").contains("only the checksums were checked"));
+    let keyless = setup.succeeds("verify");
+    assert!(keyless.contains("no restore is proved") && !keyless.contains("intact"), "{keyless}");
     assert!(!setup.succeeds("verify --identity right").contains("only the checksums"));
     setup.fails_with("verify --restore", "no private key was given");
     let compared = setup.succeeds("verify --restore --identity right");

@@ -41,10 +41,17 @@ pub(super) fn members(
     let mut entries = Vec::new();
     for endpoint in &endpoints {
         let url = format!("{}://{}", endpoint.scheme(), address(endpoint));
-        let name = match is_local(endpoint, &advertised) {
-            Ok(true) => config.name.clone(),
-            Ok(false) => generated_names.next().expect("an endless sequence"),
-            Err(error) => {
+        let name = match resolve(&address(endpoint)).map(|it| is_local(endpoint, &it, &advertised))
+        {
+            Ok(Ok(true)) => config.name.clone(),
+            Ok(Ok(false)) => generated_names.next().expect("an endless sequence"),
+            // DIFF(etcd): etcd skips a host that has not booted yet, and founds a cluster without
+            // it.
+            Err(error) if !config.initial_cluster_existing => {
+                warn!(url, error, "an initial member in the SRV records does not resolve yet");
+                generated_names.next().expect("an endless sequence")
+            }
+            Err(error) | Ok(Err(error)) => {
                 warn!(url, error, "failed to resolve during SRV discovery");
                 continue;
             }
@@ -73,8 +80,11 @@ fn address(endpoint: &Endpoint) -> String {
 }
 
 /// Whether a record leads to one of the advertised URLs, which are given with their addresses.
-fn is_local(endpoint: &Endpoint, advertised: &[(&Url, Vec<SocketAddr>)]) -> Result<bool, String> {
-    let resolved = resolve(&address(endpoint))?;
+fn is_local(
+    endpoint: &Endpoint,
+    resolved: &[SocketAddr],
+    advertised: &[(&Url, Vec<SocketAddr>)],
+) -> Result<bool, String> {
     match advertised
         .iter()
         .find(|(_, addresses)| addresses.iter().any(|local| resolved.contains(local)))
