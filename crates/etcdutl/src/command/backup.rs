@@ -265,7 +265,8 @@ fn age(input: &Input, flag: &str) -> Result<Duration> {
     backup::parse_age(&input.text(flag)).map_err(|error| invalid(flag, error))
 }
 
-/// Why a `--keep` such as `6m` is not followed: it would delete months of history if it meant months.
+/// Why a `--keep` such as `6m` is not followed: it would delete months of history if it meant
+/// months.
 fn doubt_about_keep(input: &Input) -> Option<String> {
     let count: u32 = input.text("keep").trim().strip_suffix(['m', 'M'])?.trim().parse().ok()?;
     Some(format!("m may mean minutes or months. Write {count}min, or the days, such as 183d"))
