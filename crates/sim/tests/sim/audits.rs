@@ -85,6 +85,10 @@ fn kill_the_receiver_of_wrong_data(operation: u64) -> bool {
         world.schedule(leader);
         world.run_until(world.now + SECOND / 30);
     }
+    let applied = |world: &World, member: usize| {
+        world.nodes[member].process.as_ref().map_or(0, |process| process.applier.applied_index())
+    };
+    let missed = applied(&world, 0);
     // Only member 2 is to need a snapshot.
     world.plan.settings.snapshot_count = 1000;
     world.plan.settings.log_bytes = None;
@@ -97,9 +101,7 @@ fn kill_the_receiver_of_wrong_data(operation: u64) -> bool {
     let receiver = &mut world.nodes[2];
     receiver.disk.set_fault(Some(Fault { after: operation, error: ErrorKind::Other }));
     receiver.is_killed_on_disk_error = true;
-    let has_copy = |world: &World| {
-        world.nodes[2].process.as_ref().is_some_and(|it| it.applier.applied_index() > 30)
-    };
+    let has_copy = |world: &World| applied(world, 2) >= missed;
     let deadline = world.now + 12 * SECOND;
     while !has_copy(&world) && world.nodes[2].disk.failures() == 0 && world.now < deadline {
         world.run_until(world.now + SECOND / 100);
