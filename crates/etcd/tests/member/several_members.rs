@@ -150,6 +150,16 @@ fn members_come_and_go() {
 }
 
 #[test]
+fn a_removed_url_can_be_added_again_at_once() {
+    let cluster = Cluster::start("add-again", 1, &[]);
+    for _ in 0..5 {
+        let id = add_member(&cluster, 0, 1, true).member.expect("a member").id;
+        let request = pb::MemberRemoveRequest { id };
+        cluster.change::<pb::MemberRemoveResponse>(0, "Cluster/MemberRemove", &request);
+    }
+}
+
+#[test]
 fn any_member_accepts_a_promotion() {
     let mut cluster = with_one_leader("promotion", 3, &[NO_HEALTH_CHECK]);
     let leader = cluster.leader();

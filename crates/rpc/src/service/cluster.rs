@@ -57,12 +57,12 @@ pub(crate) fn member_add(
     };
     reactor.users.check_admin(call.credentials)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let member = Member {
-        id: cluster::member_id(&peer_urls, &now.to_string()),
-        peer_urls,
-        is_learner: request.is_learner,
-        ..Member::default()
-    };
+    // DIFF(etcd): etcd rejects a member that was added and removed within the same second.
+    let id = (now..)
+        .map(|second| cluster::member_id(&peer_urls, &second.to_string()))
+        .find(|id| !reactor.link.state.cluster().is_removed(*id))
+        .expect("the removed members are finite");
+    let member = Member { id, peer_urls, is_learner: request.is_learner, ..Member::default() };
     let change_type =
         if member.is_learner { ConfChangeType::AddLearnerNode } else { ConfChangeType::AddNode };
     let change = ConfChange {
