@@ -187,8 +187,8 @@ fn a_second_snapshot_replaces_a_wal_that_is_much_larger_than_the_database() {
     let gate = Gate::default();
     gate.state().replay_bytes = Some(8 * MB);
     let launch = Launch::new(&scratch.data());
-    let (_leader, snapshots) = join_through(&gate, launch, |leader| fill_wal(leader, 100));
-    assert_eq!(snapshots, 2);
+    let (leader, snapshots) = join_through(&gate, launch, |leader| fill_wal(leader, 100));
+    assert_eq!(snapshots, 2, "{}", leader.terminate().log());
 }
 
 #[test]

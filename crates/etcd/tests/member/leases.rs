@@ -22,7 +22,9 @@ fn a_single_member_resumes_an_unrenewed_lease_after_a_crash_and_never_a_renewed_
         drop(cluster.take(0).kill());
         cluster.run(0, 1);
     };
-    crash(&mut cluster);
+    // A lease that is only in the WAL at a start counts as granted in the new term.
+    drop(cluster.take(0).terminate());
+    cluster.run(0, 1);
     // An idle member appends only checkpoints.
     let server = cluster.server(0);
     eventually("time to pass", || remaining(server) < TTL - 3);

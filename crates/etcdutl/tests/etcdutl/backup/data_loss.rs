@@ -205,7 +205,9 @@ fn a_wrong_clock_or_unit_removes_no_history() {
         setup.follow(flags, "Error: invalid --keep-daily");
     }
     setup.fails_with("prune --keep 6m", "minutes or months");
-    setup.follow("--keep 6m", "nothing is pruned").stop();
+    let backup_process = setup.follow("--keep 6m", "following");
+    backup_process.wait_for_log("nothing is pruned");
+    backup_process.stop();
     setup.succeeds("prune --keep 6min");
     setup.fails_with("prune --keep 7d --keep-daily 6d", "shorter than --keep");
     let pruned = setup.with_store(async |store| {
