@@ -9,7 +9,8 @@
 //!
 //! An *audit* collects the members' hashes in a [`Comparison`], and [`tally`] gives its
 //! [`Verdict`]. A verdict that is repeated changes the member's [`Standing`], which is stored and
-//! told to its peers. The rest of the member sees only the [`Permits`] that follow from it.
+//! told to its peers; `auditor/trust.rs` has these transitions. The rest of the member sees only
+//! the [`Permits`] that follow from it.
 //!
 //! etcd's corruption checks add triggers, and the CORRUPT alarm. With self-healing, an audit also
 //! checks the pages and the members' histories, and the crate `heal` repairs what it finds.

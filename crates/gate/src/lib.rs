@@ -7,7 +7,9 @@
 //! simulator ask the same one.
 //!
 //! Beyond the gate, a member rejects what etcd rejects: most requests at a learner, requests that
-//! need a leader while there is none, and writes under an alarm.
+//! need a leader while there is none, writes under an alarm, and everything until it knows the
+//! cluster's version. A member whose disk or apply has stalled counts as having no leader. Single
+//! requests also fail under overload, or if they read a corrupted page.
 
 mod need;
 

@@ -71,7 +71,8 @@ impl Health {
 
     /// Returns whether a read has met corruption, or the alarms have changed, since the last call.
     pub(super) fn has_news<D: Disk>(&mut self, view: View<'_>, files: &DataDir<D>) -> bool {
-        let is_corrupted = view.reader.has_met_corruption() || other_damage(view, files).is_some();
+        let is_corrupted =
+            view.reader.has_met_corruption() || other_corruption(view, files).is_some();
         let has_news = (is_corrupted && !self.is_corrupted) || view.alarms != self.alarms;
         if has_news {
             self.is_corrupted = is_corrupted;
@@ -99,7 +100,8 @@ impl Health {
         };
         if round.is_thorough {
             let evidence = &mut round.evidence;
-            let damage = evidence.damage.take().or(other_damage(view, files).map(str::to_owned));
+            let damage =
+                evidence.damage.take().or(other_corruption(view, files).map(str::to_owned));
             self.is_corrupted = damage.is_some();
             evidence.damage = damage.or(round.flaw.map(|flaw| flaw.to_string()));
             evidence.healing = view.healing;
@@ -161,7 +163,7 @@ impl Health {
 }
 
 /// Corruption that a check of the pages does not find.
-fn other_damage<D: Disk>(view: View<'_>, files: &DataDir<D>) -> Option<&'static str> {
+fn other_corruption<D: Disk>(view: View<'_>, files: &DataDir<D>) -> Option<&'static str> {
     if view.reader.has_met_corrupted_record() {
         return Some("a read has met a damaged row");
     }

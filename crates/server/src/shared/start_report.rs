@@ -47,9 +47,11 @@ enum Stage {
 #[derive(Clone, Debug)]
 pub(crate) struct StartReport {
     stage: Arc<Mutex<Stage>>,
-    /// The thread `systemd`, which ends with its sender.
-    reporter: Arc<Mutex<Option<(Sender<()>, JoinHandle<()>)>>>,
+    reporter: Arc<Mutex<Option<ReporterThread>>>,
 }
+
+/// The thread `systemd`, which ends with its sender.
+type ReporterThread = (Sender<()>, JoinHandle<()>);
 
 impl StartReport {
     /// `manager` is the service manager that has started this process. With self-healing it may
