@@ -456,6 +456,7 @@ step_conformance_programs() { run_conformance programs; }
 conformance_step monitoring short 'metrics, alerts, traces and the web page'
 step_conformance_monitoring() {
     from_debian chromium
+    from_debian firefox-esr
     run_conformance monitoring
 }
 

@@ -1,17 +1,23 @@
-// Drives Chromium. Cases find elements by their roles and names, as a screen reader does.
+// Drives Chromium and Firefox. Cases find elements by their roles and names, as a screen reader does.
 'use strict';
 
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const path = require('node:path');
-const { chromium } = require('playwright-core');
+const { chromium, firefox } = require('playwright-core');
 const { PATIENCE, eventually } = require('./servers');
 
+function find(program) {
+  const file = process.env.PATH.split(path.delimiter).map((folder) => path.join(folder, program)).find(fs.existsSync);
+  return file ?? assert.fail(`${program} is not on PATH`);
+}
+
+// This channel drives an unpatched Firefox, through WebDriver BiDi.
+const launchFirefox = () => firefox.launch({ channel: 'moz-firefox', executablePath: find('firefox-esr') });
+
 function launch() {
-  const executablePath = process.env.PATH.split(path.delimiter).map((folder) => path.join(folder, 'chromium')).find(fs.existsSync);
-  assert.ok(executablePath, 'chromium is not on PATH');
   const args = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
-  return chromium.launch({ executablePath, args });
+  return chromium.launch({ executablePath: find('chromium'), args });
 }
 
 // A browser tab with its own storage. `problems` collects what must never happen on the page.
@@ -136,4 +142,4 @@ class Tab {
   }
 }
 
-module.exports = { Tab, launch };
+module.exports = { Tab, launch, launchFirefox };

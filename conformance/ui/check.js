@@ -7,11 +7,11 @@
 
 const assert = require('node:assert/strict');
 const path = require('node:path');
-const { Tab, launch } = require('./browser');
+const { Tab, launch, launchFirefox } = require('./browser');
 const { Proxy } = require('./proxy');
 const { runEtcdctl, startCluster, startSecureMember, startUi } = require('./servers');
 
-const GROUPS = ['shell', 'keys', 'history', 'secrets', 'folders', 'cluster', 'health', 'users', 'usage', 'bad-input', 'accessibility'];
+const GROUPS = ['shell', 'keys', 'editor', 'conflicts', 'history', 'secrets', 'folders', 'cluster', 'health', 'liveness', 'users', 'usage', 'bad-input', 'accessibility'];
 
 async function main([server, etcdctl, folder, portList, only = '']) {
   const ports = portList.split(',').map(Number);
@@ -36,10 +36,19 @@ async function main([server, etcdctl, folder, portList, only = '']) {
     };
     const proxy = async (member) => keep(await Proxy.start(member.url));
     const secureMember = async () => keep(await startSecureMember(server, path.join(folder, `case-${index}`), ports.slice(2), certificates));
+    const others = [];
+    const openTab = async (of, end) => {
+      const other = await Tab.open(of);
+      others.push(other);
+      keep({ kill: () => (end ?? other).close() });
+      return other;
+    };
+    const secondTab = () => openTab(browser);
+    const firefoxTab = () => launchFirefox().then((firefox) => openTab(firefox, firefox));
     const begun = Date.now();
     try {
-      await run({ etcd, tab, link: ui.link, cluster, proxy, secureMember, certificates, ctl, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
-      assert.deepEqual(tab.problems, []);
+      await run({ etcd, tab, link: ui.link, cluster, proxy, secureMember, certificates, ctl, secondTab, firefoxTab, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
+      assert.deepEqual([tab, ...others].flatMap(({ problems }) => problems), []);
       console.log(`ok ${name}: ${Date.now() - begun} ms`);
       totals.passed += 1;
     } catch (error) {
@@ -50,6 +59,7 @@ async function main([server, etcdctl, folder, portList, only = '']) {
       await tab.page.screenshot({ path: path.join(folder, `failure-${index}.png`) });
     }
     tab.problems.length = 0;
+    await tab.page.context().clearCookies();
     await Promise.all(started.map((thing) => thing.kill()));
   }
   await Promise.all([browser.close(), ui.kill(), etcd.kill()]);

@@ -61,6 +61,32 @@ module.exports = {
     assert.deepEqual([await etcd.below('/from/'), await etcd.below('/to/')], [{}, before]);
   },
 
+  async 'a rename outlasts a failover, or a new preview finishes it'({ tab, cluster, proxy, ui }) {
+    const members = await cluster(3);
+    await members[0].putAll(Array.from({ length: 300 }, (_, index) => [`/from/${index}`, index === 0 ? TRIGGER : `v${index}`]));
+    const before = await members[0].below('/from/');
+    const statuses = await Promise.all(members.map((member) => member.call('maintenance/status')));
+    const leader = members[statuses.findIndex((status) => status.leader === status.header.member_id)];
+    const follower = members.find((member) => member !== leader);
+    const gate = await proxy(follower);
+    await begin(tab, (await ui([gate], ['--write', '--command-timeout=10m', '--keepalive-time=10m'])).link, '/from/', 'Rename', '/to/');
+    gate.holdAfter(TRIGGER);
+    await tab.press('Rename 300 keys');
+    await eventually(async () => assert.ok(await follower.get('/to/0')));
+    await leader.kill();
+    gate.release();
+    await tab.dialog.getByRole('alert').waitFor();
+    await eventually(() => follower.put('/elected', ''));
+    const [left, moved] = [await follower.below('/from/'), await follower.below('/to/')];
+    assert.deepEqual({ ...left, ...moved }, before);
+    if (Object.keys(left).length > 0) {
+      await tab.press('Preview again');
+      await tab.press(`Rename ${Object.keys(left).length} keys`);
+    }
+    await tab.confirm('Close');
+    assert.deepEqual([await follower.below('/from/'), await follower.below('/to/')], [{}, before]);
+  },
+
   async 'Enter repeats a preview, and does not apply it'({ etcd, tab, link }) {
     await etcd.put('/entered/from/a', '1');
     await begin(tab, link, '/entered/from/', 'Rename');

@@ -71,6 +71,21 @@ module.exports = {
     assert.equal(String(await etcd.get('/brief/a')), 'last');
   },
 
+  async 'a user who may not write all keys of a lease restores a key without it'({ tab, cluster, ui }) {
+    const [etcd] = await cluster(1);
+    await etcd.call('lease/grant', { ID: 0xbee, TTL: 3000 });
+    for (const key of ['/mine/a', '/theirs/a']) await etcd.put(key, 'precious', 0xbee);
+    await etcd.delete('/mine/a');
+    await etcd.grant('root', 'root');
+    await etcd.grant('ann', 'writer', '/mine/', 'READWRITE');
+    await etcd.call('auth/enable');
+    await openHistory(tab, (await ui([etcd], ['--write', '--user=ann:secret'])).link, '/mine/a');
+    await tab.press('Restore this version');
+    await tab.press('Restore');
+    await tab.confirm('Restore without a lease');
+    await tab.reads(tab.role('table', 'Versions'), 'Current');
+  },
+
   async 'older versions come in pages until the compaction'({ etcd, tab, link }) {
     const revisions = [];
     for (let version = 1; version <= 26; version += 1) revisions.push(await etcd.put('/long/a', String(version)));

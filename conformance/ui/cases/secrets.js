@@ -61,12 +61,38 @@ module.exports = {
     }
   },
 
-  async 'the switch hides every value, also after a reload, until one is revealed'({ etcd, tab, ui }) {
+  async 'the switch of another tab reaches open dialogs and the search, and keeps the draft'({ etcd, tab, link }) {
+    for (const value of ['quince1', 'quince2']) await etcd.put('/reached/a', value);
+    await tab.load(link);
+    const other = await tab.page.context().newPage();
+    await other.goto(link);
+    const hideAll = tab.role('switch', 'Hide values', other);
+    await tab.show('/reached/a');
+    await tab.role('tab', 'History').click();
+    await tab.press('Restore this version');
+    await tab.reads(tab.dialog, 'quince1');
+    await hideAll.check();
+    await tab.reads(tab.dialog, 'This value is hidden');
+    assert.doesNotMatch(await tab.page.content(), /quince/);
+    assert.equal(await tab.page.getByLabel('Search the values').getAttribute('type'), 'password');
+    await tab.confirm('Cancel');
+    await hideAll.uncheck();
+    await tab.press('Edit');
+    await tab.role('textbox', 'Value').fill('draft');
+    await hideAll.check();
+    await tab.role('textbox', 'Value').waitFor({ state: 'detached' });
+    await tab.press('Reveal');
+    assert.equal(await tab.role('textbox', 'Value').inputValue(), 'draft');
+    await tab.confirm('Cancel');
+    await other.close();
+  },
+
+  async 'the switch hides every value, also after a restart on another port, until one is revealed'({ etcd, tab, ui }) {
     await etcd.put('/switched/a', 'harmless');
     await tab.load((await ui([etcd])).link);
     await tab.role('switch', 'Hide values').check();
+    await tab.load((await ui([etcd])).link);
     await tab.show('/switched/a');
-    await tab.page.reload();
     await tab.reads(tab.detail, 'This value is hidden. The switch');
     await tab.press('Reveal');
     await tab.reads(tab.detail, 'harmless');

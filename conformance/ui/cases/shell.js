@@ -59,6 +59,8 @@ module.exports = {
         await tab.page.setViewportSize({ width, height: 800 });
         assert.equal((await badge.boundingBox()).height, height);
         assert.ok((await tab.page.getByRole('banner').boundingBox()).height < 100);
+        const tops = await tab.page.locator('header .badge').evaluateAll((all) => all.map((it) => it.getBoundingClientRect().top));
+        assert.equal(new Set(tops).size, 1);
         const overflowing = await tab.page.locator('html, main, .screen, .card').evaluateAll((all) => all.filter((it) => it.scrollWidth > it.clientWidth).map((it) => it.ariaLabel ?? it.nodeName));
         assert.deepEqual(overflowing, []);
       }

@@ -18,11 +18,12 @@ module.exports = {
     await load(etcd);
     const json = async (...args) => JSON.parse((await ctl(etcd, 'usage', '-w', 'json', ...args)).stdout);
     const { total, rows } = await json('--limit=4');
-    assert.deepEqual(total, { keys: 201, bytes: 250_000, writes: 240 });
+    assert.deepEqual(total, { keys: 201, bytes: 250_000, writes: 240, written: 0 });
     assert.deepEqual(rows.map(({ text, level, bytes }) => [text, level, bytes]), [['/', 0, 250_000], ['/app/', 1, 200_000], ['/app/a/', 2, 150_000], [`/${MARKUP}`, 1, 50_000]]);
     assert.deepEqual((await json('/app/', '--depth=1', '--sort=keys')).rows.map(({ text, keys }) => [text, keys]), [['/app/a/', 150], ['/app/b/', 50]]);
     // The file follows the writes with a delay.
     await eventually(async () => assert.ok((await json()).file.history_and_overhead >= 39 * 50_000));
+    assert.match((await ctl(etcd, 'usage', '--sort=writes')).stdout, /WRITTEN.*\n.*2\.2 MB +\/\n.*2\.0 MB +\/<img/);
     await etcd.put('/\x1b[2J', 'v'.repeat(60_000));
     const { stdout } = await ctl(etcd, 'usage');
     assert.match(stdout, /200 kB +65% +200 +200 +\/app\/\n.*60 kB.*\/\\x1b\[2J\n.*total at revision.*history and overhead.*free space/s);
@@ -46,7 +47,7 @@ module.exports = {
     await tab.reads(rows, /^\/250 kB201240\napp\/200 kB200200\na\/150 kB150150\n/);
     await tab.reads(rows, `${MARKUP}50 kB140`);
     await tab.role('radio', 'Writes').check();
-    await tab.reads(rows, /\nb\/50 kB5050\n<img/);
+    await tab.reads(rows, /^\/250 kB2012402\.2 MB\n<img.*50 kB1402\.0 MB\napp\//);
     await tab.reads(tab.page.getByRole('main'), /Measured on \d+ \w+ \d{4}, [\d:]+, at revision.*They include deleted keys/);
     await tab.role('link', 'app/').click();
     await tab.press('Show sizes');

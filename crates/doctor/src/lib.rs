@@ -8,6 +8,7 @@
 mod bundle;
 mod check;
 mod checks;
+mod forecast;
 mod gather;
 mod no_space;
 mod releases;
@@ -17,12 +18,13 @@ mod text;
 mod thresholds;
 mod v2;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use bundle::{Bundle, collect_bundle};
 pub use check::Check;
 pub use checks::command_at;
+pub use forecast::{Forecast, Size, SizeHistory};
 pub use gather::certificates::common_name_at;
 pub use gather::command_line::command_line;
 pub use no_space::{alarm_cause, no_space_causes};
@@ -42,6 +44,9 @@ pub struct Options {
     pub hash_bytes_max: u64,
     /// The interval between the two samples of each member, from which growth and lag are computed.
     pub observation: Duration,
+    /// The sizes of the members' databases, by their IDs, if the caller has observed them for
+    /// longer.
+    pub size_histories: BTreeMap<u64, SizeHistory>,
     /// The request timeout. `HashKV` gets at least a minute.
     pub timeout: Duration,
     /// Whether a release of etcd that is unsafe in a mixed cluster with quorate, or unknown, is
@@ -58,6 +63,7 @@ impl Default for Options {
             skip: BTreeSet::new(),
             hash_bytes_max: 256 << 20,
             observation: Duration::from_secs(3),
+            size_histories: BTreeMap::new(),
             timeout: Duration::from_secs(5),
             allow_unsafe_release: false,
             variables: Vec::new(),

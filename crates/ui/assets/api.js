@@ -50,6 +50,7 @@ export class Api {
     return response;
   }
 
+  /** @param {AbortSignal} [signal] */
   async call(route, body = {}, signal = undefined) {
     const result = await explained((await this.#post(route, body, { signal })).json(), BROKEN);
     signal?.throwIfAborted();

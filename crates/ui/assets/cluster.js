@@ -53,7 +53,7 @@ function findingsCard({ findings, not_checked: missing }) {
   const unchecked = [...new Set(missing.map(({ check }) => check))];
   return card(
     'Findings',
-    h('a', { href: '#/doctor' }, 'All checks, with remedies'),
+    h('a', { href: '#/doctor?run' }, 'All checks, with remedies'),
     findings.length > 0 && table('Findings', columns, findings),
     h(
       'p.aside',
@@ -93,6 +93,8 @@ function tiles(app, cluster, health) {
 }
 
 function role(member, leader) {
+  if (!member.status && member.client_urls.length === 0)
+    return [member.learner && badge('Learner'), badge('Not started', 'warn')];
   if (!member.status)
     return member.responds ? badge('No status', 'warn') : badge('Unreachable', 'bad');
   if (member.learner) return badge('Learner');

@@ -149,8 +149,8 @@ export class Dialog {
   }
 
   // Adds content after that of the constructor.
-  append(element) {
-    this.#problem.before(element);
+  append(...elements) {
+    this.#problem.before(...elements);
   }
 
   // Runs one action at a time, and shows its error.
@@ -171,9 +171,11 @@ export class Dialog {
     this.#element.close();
   }
 
-  // With the attribute `disabled`, the button would lose the focus.
+  // With the attribute `disabled`, the button would lose the focus. Text that was typed during a
+  // write would be lost when the dialog closes.
   #setBusy(isBusy) {
     this.#isBusy = isBusy;
+    for (const area of this.#body.querySelectorAll('textarea')) area.readOnly = isBusy;
     this.#submit.ariaDisabled = String(isBusy || !this.#action);
     this.#confirm.ariaDisabled = String(isBusy || !this.#confirmedAction);
   }

@@ -1,7 +1,7 @@
 // The findings of the doctor. Some checks make each member read its database, so this screen runs
 // them only on request.
 
-import { fill, h } from './dom.js';
+import { fill, h, refill } from './dom.js';
 import { moment, plural, visible } from './format.js';
 import { frame } from './screen.js';
 import { badge, button, card, copyButton, empty, failure, note, table } from './widgets.js';
@@ -18,7 +18,19 @@ export const VERDICTS = {
   ok: ['Healthy', 'good'],
 };
 
-// This screen keeps its report while others are shown.
+// Whether the checks that also run in the background have found something else since `report`.
+function isOutdated(report, health) {
+  if (!report || !health || health.time <= report.time) return false;
+  const isSkipped = (name) => health.not_checked.some((it) => it.skipped && it.check === name);
+  const outline = ({ findings }) =>
+    findings
+      .filter(({ check }) => !isSkipped(check))
+      .map(({ check, severity }) => `${check} ${severity}`)
+      .join();
+  return outline(report) !== outline(health);
+}
+
+// This screen keeps its report while others are shown. `run` makes a new one.
 export function doctorScreen(app) {
   const about =
     'The checks of etcdctl doctor are read-only. To compare hashes, each member reads its whole database, unless that is large.';
@@ -28,9 +40,16 @@ export function doctorScreen(app) {
     h('div.card', null, empty('Look for problems in the cluster', about)),
   );
   const start = button('Run checks', run, 'primary');
+  const age = h('div.problem');
+  let shown = null;
+  const warning = 'This report is old: the findings have changed since. Run the checks again.';
+  const drawAge = () => refill(age, isOutdated(shown, app.health.report) && note('warn', warning));
+  app.health.addEventListener('change', drawAge);
   async function run() {
     if (start.ariaDisabled === 'true') return;
     start.ariaDisabled = 'true';
+    shown = null;
+    drawAge();
     fill(
       content,
       h(
@@ -41,13 +60,14 @@ export function doctorScreen(app) {
       ),
     );
     try {
-      fill(content, report(app, await app.api.call('doctor')));
+      shown = await app.api.call('doctor');
+      fill(content, report(app, shown));
     } catch (error) {
       fill(content, failure(error));
     }
     start.ariaDisabled = 'false';
   }
-  return frame('Doctor', start, content);
+  return { element: frame('Doctor', start, age, content), run };
 }
 
 function report(app, { findings, not_checked: missing, passed, verdict, time }) {

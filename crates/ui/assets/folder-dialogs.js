@@ -60,12 +60,8 @@ class FolderDialog {
     const { request, verb, style, apply } = this.#options;
     this.#dialog.withdraw();
     const [route, body, headers] = request();
-    const preview = await this.#follow(
-      route,
-      body,
-      { headers, signal: this.#newPreview() },
-      'preview',
-    );
+    const signal = this.#newPreview();
+    const preview = await this.#follow(route, body, { headers, signal }, 'preview');
     const offer = (onConflict) => {
       const count = preview.keys - (onConflict === 'skip' ? preview.counts.conflict : 0);
       const action = apply
@@ -77,7 +73,7 @@ class FolderDialog {
         onConflict === 'overwrite' ? 'destroy' : style,
       );
     };
-    fill(this.#area, previewView(preview, offer));
+    fill(this.#area, previewView(this.#app, preview, offer, signal));
     offer(preview.counts.conflict > 0 ? null : 'stop');
   }
 

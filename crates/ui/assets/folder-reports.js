@@ -1,7 +1,10 @@
 // Draws the preview, the progress and the outcome of an operation on a folder.
 
+import { changeView } from './change.js';
 import { fill, h } from './dom.js';
 import { number, plural } from './format.js';
+import { Reader } from './reader.js';
+import { latest } from './tasks.js';
 import { badge, choice, empty, mono, note, table } from './widgets.js';
 
 const ACTIONS = {
@@ -47,8 +50,37 @@ function sample(label, columns, items, total) {
   );
 }
 
+// Lists the conflicts, and shows what overwriting would do to the chosen one.
+function conflictsView(app, { conflicts, counts, operation, plan, revision }, signal) {
+  const area = h('div.stack');
+  const choose = latest(signal);
+  function show(item) {
+    const current = choose();
+    const { key, text } = item.target ?? item;
+    const source = operation === 'import' ? 'imported' : 'value';
+    const sides = [
+      ['value', { revision }],
+      [source, { key: item.key, plan, revision }],
+    ];
+    const change = changeView(new Reader(app, atob(key), current), sides, current);
+    fill(
+      area,
+      h('h3', null, 'Overwriting would change ', mono(text), ' like this'),
+      change.element,
+    );
+  }
+  const link = (item) =>
+    h(
+      'button.link',
+      { type: 'button', onclick: () => show(item) },
+      mono((item.target ?? item).text),
+    );
+  show(conflicts[0]);
+  return [sample('Conflicts', [['Conflicting key', link]], conflicts, counts.conflict), area];
+}
+
 // `onchoose` gets `skip` or `overwrite` when the user decides about the conflicts.
-export function previewView(preview, onchoose) {
+export function previewView(app, preview, onchoose, signal) {
   const { keys, counts, revision } = preview;
   if (keys === 0) return empty('There are no keys');
   const hasTargets = preview.sample.some((item) => item.target && item.target.key !== item.key);
@@ -69,12 +101,7 @@ export function previewView(preview, onchoose) {
     ),
     preview.notes.map((text) => note(counts.conflict > 0 ? 'warn' : 'plain', text)),
     counts.conflict > 0 && [
-      sample(
-        'Conflicts',
-        [['Conflicting key', (item) => mono((item.target ?? item).text)]],
-        preview.conflicts,
-        counts.conflict,
-      ),
+      conflictsView(app, preview, signal),
       choice(
         'What happens to conflicts',
         { skip: 'Keep their current values', overwrite: 'Overwrite them' },

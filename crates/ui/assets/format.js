@@ -6,8 +6,9 @@ export const number = (value) => GROUPED.format(value);
 
 export const plural = (count, noun) => `${number(count)} ${noun}${Number(count) === 1 ? '' : 's'}`;
 
+// Rounds down, as the doctor does.
 export const percent = (share) =>
-  share > 0 && share < 0.001 ? 'under 0.1 %' : `${(share * 100).toFixed(1)} %`;
+  share > 0 && share < 0.001 ? 'under 0.1 %' : `${(Math.floor(share * 1000) / 10).toFixed(1)} %`;
 
 // A size as etcdctl writes it: in powers of 1000, with one decimal below 10.
 export function bytes(count) {

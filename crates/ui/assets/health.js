@@ -9,11 +9,26 @@ import { badge, note } from './widgets.js';
 
 const INTERVAL = 1000;
 
+// The doctor's last report in the background, or null. Sends the event `change`.
+export class Health extends EventTarget {
+  report = null;
+
+  // This does not depend on the live updates, which need a quorum and keys that the user may read.
+  constructor(api) {
+    super();
+    const poll = async () => {
+      this.report = await api.call('health').catch(() => null);
+      this.dispatchEvent(new Event('change'));
+    };
+    repeat(poll, INTERVAL, new AbortController().signal);
+  }
+}
+
 export function showHealth(app, badges, banner) {
   // The error of the live updates: null if there is none, and undefined until that is known.
   let error;
-  let health = null;
   function draw() {
+    const health = app.health.report;
     const isDenied = error?.code === 'denied';
     const isLost = error && !isDenied;
     const critical = health?.findings.filter(({ severity }) => severity === 'critical') ?? [];
@@ -42,12 +57,7 @@ export function showHealth(app, badges, banner) {
     ({ error } = state);
     draw();
   });
-  // This does not depend on the live updates, which need a quorum and keys that the user may read.
-  async function poll() {
-    health = await app.api.call('health').catch(() => null);
-    draw();
-  }
-  repeat(poll, INTERVAL, new AbortController().signal);
+  app.health.addEventListener('change', draw);
 }
 
 function verdictLink({ verdict, findings }) {
@@ -61,5 +71,5 @@ const criticalNote = ({ summary }) =>
     'bad',
     h('strong', null, 'Critical: '),
     `${visible(summary)}. `,
-    h('a', { href: '#/doctor' }, 'See what to do'),
+    h('a', { href: '#/doctor?run' }, 'See what to do'),
   );

@@ -16,9 +16,9 @@ const ENDS = {
 // Pages are loaded unasked until there are this many entries.
 const ENTRIES_MIN = 20;
 
-// `current` returns the key's present value or null, `onwrite` is called after a restore, and
-// `onreveal` when the user asks for a secret.
-export function historyView(app, reader, { current, onwrite, onreveal }, signal) {
+// `current` returns the key's present value or null, and `onwrite` is called after a restore.
+export function historyView(app, reader, { current, onwrite }, signal) {
+  const onreveal = () => reader.reveal();
   // The versions and the deletions up to `newest`, the newest first.
   let entries = [];
   let [newest, next, end] = [];
@@ -159,6 +159,7 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
       const [old, now = old] = await Promise.all(
         [...new Set([from, to])].map((revision) => reader.read(revision, comparisonSignal)),
       );
+      comparisonSignal.throwIfAborted();
       if (from === to) fill(result, h('h2', null, `Revision ${to}`), single(old));
       else
         fill(

@@ -1,19 +1,19 @@
 // The dialogs that change one key. Each write names the revision that the user saw, so it never
 // replaces an unseen change.
 
-import { compareValues } from './comparison.js';
+import { NOTHING, changeView, stored } from './change.js';
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
-import { number } from './format.js';
+import { download, downloadedRevision, rememberFile } from './downloads.js';
+import { valueEditor } from './editor.js';
 import { shortText } from './heading.js';
-import { fromBytes, fromText, fromUtf8, link, toText } from './keyname.js';
-import { field, loading, mono, note } from './widgets.js';
+import { fromText, link, toText } from './keyname.js';
+import { Reader } from './reader.js';
+import { latest } from './tasks.js';
+import { button, failure, field, mono, note } from './widgets.js';
 
-// In base64, a larger file would exceed the limit of a request.
-const FILE_MAX = 11 << 20;
 // The longest lease that etcd grants.
 const TTL_MAX = 9_000_000_000;
-const NOTHING = { content: '', source: '', mod_revision: 0 };
 
 async function currentValue(reader) {
   try {
@@ -33,21 +33,48 @@ async function planLease(app, former, now) {
     return { remark: note('plain', `The key had the lease ${former.lease}, but ${kept}.`) };
   }
   try {
-    await app.api.call('lease', { id: former.lease });
+    await app.api.call('lease', { id: former.lease, limit: 0 });
   } catch (error) {
     if (error.code !== 'not_found') throw error;
-    const text = `Its lease ${former.lease} has ended. The key is written without one, and never expires.`;
-    return { remark: note('warn', text), becomesPermanent: true };
+    return withoutLease(`Its lease ${former.lease} has ended.`);
   }
   const remark = note('plain', `The key is attached to its lease ${former.lease} again.`);
   return { remark, lease: former.lease };
 }
 
-// Returns a function that makes the action which writes over the version `seen`. If the key has
-// changed, that action shows `preview` of its new value, and asks whether to write over that.
-// `former` is the version whose lease the key should have.
-function writer(app, dialog, { reader, former, label, area, preview, write, done }) {
+const withoutLease = (reason) => ({
+  remark: note('warn', `${reason} The key is written without one, and never expires.`),
+  becomesPermanent: true,
+});
+
+// Writes one key for a dialog. If the key has changed, it shows what the write would replace, and
+// asks whether to write over that.
+//
+// `former` is the version whose lease the key should have. `sides` returns the two values to compare
+// if the key is `now`, and `title` says what their comparison shows.
+function writer(app, dialog, { reader, former, label, title, sides, write, done }) {
+  const area = h('div.stack');
+  dialog.append(area);
+  const newChange = latest(dialog.signal);
   let isUncertain = false;
+
+  // Returns whether this is still what the dialog shows.
+  async function show(now, ...remarks) {
+    const signal = newChange();
+    const change = changeView(reader, await sides(now), signal);
+    if (signal.aborted) return false;
+    fill(area, remarks, h('h3', null, title), change.element);
+    await change.ready;
+    return !signal.aborted;
+  }
+
+  function clear() {
+    newChange();
+    dialog.withdraw();
+    fill(area);
+  }
+
+  // Returns the action that writes over the version `seen`.
   const attempt = (seen, lease) => async () => {
     let result;
     try {
@@ -55,143 +82,66 @@ function writer(app, dialog, { reader, former, label, area, preview, write, done
     } catch (error) {
       isUncertain ||= ['unavailable', 'gone', 'broken'].includes(error.code);
       if (error.code === 'conflict' || (lease && error.code === 'not_found')) await askAgain(seen);
+      else if (lease && error.code === 'denied')
+        await askAgain(seen, withoutLease(`You may not write all keys of its lease ${lease}.`));
       else throw error;
       return;
     }
     dialog.close();
     done(result.revision);
   };
-  async function askAgain(seen) {
+
+  async function askAgain(seen, leasePlan) {
     const now = await currentValue(reader);
-    const { lease, remark, becomesPermanent } = await planLease(app, former, now);
+    const { lease, remark, becomesPermanent } =
+      (now === NOTHING && leasePlan) || (await planLease(app, former, now));
     const what = now === NOTHING ? 'deleted' : `written at revision ${now.mod_revision}`;
     const warning = note(
       'warn',
       h('strong', null, 'This attempt has changed nothing. '),
-      now !== seen && `The key was ${what} in the meantime.`,
+      now.mod_revision !== seen.mod_revision && `The key was ${what} in the meantime.`,
       isUncertain && ' That may have been your earlier attempt, which got no answer.',
     );
     warning.role = 'alert';
-    fill(area, warning, remark, preview(now)).scrollIntoView({ block: 'nearest' });
+    dialog.withdraw();
+    if (!(await show(now, warning, remark))) return;
+    area.scrollIntoView({ block: 'nearest' });
     dialog.ask(`${label} ${becomesPermanent ? 'without a lease' : 'anyway'}`, attempt(now, lease));
   }
-  return attempt;
-}
-
-// JSON without the white space outside its strings.
-const oneLine = (json) => json.replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1');
-
-// The inputs for a value: a text, or a file instead. `source` is null for a value that cannot be
-// edited as text.
-function valueInputs({ source, kind, content }) {
-  // JSON on one line is edited indented, and saved on one line again.
-  const isIndented =
-    kind === 'json' && source !== null && content !== source && oneLine(content) === source;
-  // A text area turns every line ending into a line feed. Endings that are all CRLF are put back;
-  // mixed ones would be lost.
-  const isCrlf = source?.includes('\r\n') && !/\r(?!\n)|(?<!\r)\n/.test(source);
-  const isEditable = source !== null && (isCrlf || !source.includes('\r'));
-  const area = h('textarea', { spellcheck: 'false' });
-  area.value = isIndented ? content : (source ?? '');
-  const original = area.value;
-  const file = h('input', {
-    type: 'file',
-    required: !isEditable,
-    onchange: () => {
-      area.disabled = file.files.length > 0;
-    },
-  });
-  const warning = h('p.hint', { role: 'status' });
-  area.addEventListener('input', () =>
-    fill(
-      warning,
-      kind === 'json' &&
-        !isJson(area.value) &&
-        'This is no longer valid JSON. You can still save it.',
-    ),
-  );
-  function text() {
-    if (isIndented && isJson(area.value)) return oneLine(area.value);
-    return isCrlf ? area.value.replaceAll('\n', '\r\n') : area.value;
-  }
-  async function read() {
-    const [chosen] = file.files;
-    if (!chosen) return fromUtf8(text());
-    if (chosen.size > FILE_MAX)
-      throw new Error(
-        `The file has ${number(chosen.size)} bytes, but a value can have at most ${number(FILE_MAX)} here.`,
-      );
-    return fromBytes(new Uint8Array(await chosen.arrayBuffer()));
-  }
-  const elements = isEditable
-    ? [
-        field(
-          'Value',
-          area,
-          isIndented && 'Indented for editing. It is saved on one line, as it was.',
-        ),
-        warning,
-        field('Or take the value from a file', file),
-      ]
-    : [
-        note(
-          'plain',
-          'This value is binary, large or has mixed line endings. Download it, change the file, and choose it here.',
-        ),
-        field('File', file),
-      ];
-  return {
-    elements,
-    read,
-    draft: () => (file.files.length > 0 ? null : text()),
-    hasEdit: () => area.value !== original || file.files.length > 0,
-  };
-}
-
-function isJson(text) {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
+  return { area, attempt, show, clear };
 }
 
 export function editKey(app, reader, seen, onwrite) {
   const { key } = reader;
-  const inputs = valueInputs(seen);
-  const area = h('div.stack');
-  const dialog = new Dialog('Edit key', h('p', null, mono(shortText(key))), inputs.elements, area);
-  dialog.protect(inputs.hasEdit);
-  const save = writer(app, dialog, {
+  const dialog = new Dialog('Edit key', h('p', null, mono(shortText(key))));
+  const editor = valueEditor(reader, seen, dialog.signal);
+  const saveFile = () => dialog.run(() => download(app.api, key, seen.mod_revision));
+  dialog.append(...editor.elements);
+  if (!editor.isEditable) editor.elements[0].append(button('Download', saveFile));
+  dialog.protect(editor.hasEdit);
+  editor.focus();
+  const { area, attempt, show, clear } = writer(app, dialog, {
     reader,
     former: seen,
-    area,
     label: 'Save',
-    preview(now) {
-      const draft = inputs.draft();
-      if (draft === null || typeof now.source !== 'string') return null;
-      return [
-        h('h3', null, 'Saving would change its value like this'),
-        compareValues(
-          { ...now, content: now.source },
-          { content: draft, source: draft, kind: seen.kind },
-        ),
-      ];
-    },
+    title: 'Saving would change its value like this',
+    sides: async (now) => [stored(now), ['render', { value: await editor.read() }]],
     write: async (condition) =>
-      app.api.call('put', { key: btoa(key), value: btoa(await inputs.read()), ...condition }),
+      app.api.call('put', { key: btoa(key), value: await editor.read(), ...condition }),
     done(revision) {
+      if (editor.hasFile()) rememberFile(key, revision);
       app.announce(`Saved as revision ${revision}.`);
       onwrite();
     },
   });
-  dialog.offer('Save', save(seen));
-  // A question about a conflict shows the draft as it was, so it ends with the next edit.
-  for (const element of inputs.elements)
+  const base = () => (editor.hasFile() && downloadedRevision(key)) || seen.mod_revision;
+  dialog.offer('Save', () => attempt({ mod_revision: base() })());
+  // A question about a conflict shows the draft as it was, so it ends with the next edit. A file
+  // may be older than it seems, so its effect is always shown.
+  for (const element of editor.elements)
     element.addEventListener('input', () => {
-      dialog.withdraw();
-      fill(area);
+      clear();
+      if (editor.hasFile()) show(seen).catch((error) => fill(area, failure(error)));
     });
 }
 
@@ -203,7 +153,6 @@ export function createKey(app, prefix) {
     autocomplete: 'off',
     value: toText(prefix),
   });
-  const inputs = valueInputs({ source: '', kind: 'text' });
   const ttl = h('input', { type: 'number', min: 1, max: TTL_MAX });
   const expiry = field(
     'Lease TTL, in seconds',
@@ -213,17 +162,20 @@ export function createKey(app, prefix) {
   const dialog = new Dialog(
     'New key',
     field('Key', name, 'Write \\xff for any byte, and \\\\ for a backslash.'),
-    inputs.elements,
-    expiry,
   );
-  dialog.protect(() => inputs.hasEdit() || name.value !== name.defaultValue);
+  // What the user types is shown, until the switch hides all values.
+  const reader = new Reader(app, '', dialog.signal);
+  reader.reveal();
+  const editor = valueEditor(reader, { source: '', kind: 'text' }, dialog.signal);
+  dialog.append(...editor.elements, expiry);
+  dialog.protect(() => editor.hasEdit() || name.value !== name.defaultValue);
   name.setSelectionRange(name.value.length, name.value.length);
   dialog.offer('Create', async () => {
     const key = fromText(name.value);
     try {
       await app.api.call('put', {
         key: btoa(key),
-        value: btoa(await inputs.read()),
+        value: await editor.read(),
         mod_revision: 0,
         ttl: ttl.valueAsNumber || undefined,
       });
@@ -240,18 +192,16 @@ export function createKey(app, prefix) {
 
 export function deleteKey(app, reader, seen, onwrite) {
   const { key } = reader;
-  const area = h('div.stack');
   const dialog = new Dialog(
     'Delete key',
     h('p', null, mono(shortText(key))),
     h('p.muted', null, 'Its history can restore it until the cluster is compacted.'),
-    area,
   );
-  const remove = writer(app, dialog, {
+  const { attempt } = writer(app, dialog, {
     reader,
-    area,
     label: 'Delete',
-    preview: (now) => now !== NOTHING && compareValues(seen, now),
+    title: 'Its value has changed like this',
+    sides: (now) => [stored(seen), stored(now)],
     write: ({ mod_revision: revision }) =>
       revision === 0 || app.api.call('delete', { key: btoa(key), mod_revision: revision }),
     done() {
@@ -259,13 +209,12 @@ export function deleteKey(app, reader, seen, onwrite) {
       onwrite();
     },
   });
-  dialog.offer('Delete', remove(seen), 'destroy');
+  dialog.offer('Delete', attempt(seen), 'destroy');
 }
 
 // `seen` is the key's present value, or null.
 export function restoreKey(app, reader, version, seen, onwrite) {
   const { key } = reader;
-  const area = h('div.stack', null, loading());
   const about = h(
     'p.muted',
     null,
@@ -275,30 +224,27 @@ export function restoreKey(app, reader, version, seen, onwrite) {
     `Restore version ${version.version}`,
     h('p', null, mono(shortText(key))),
     about,
-    area,
   );
+  const request = { key: btoa(key), revision: version.mod_revision };
+  const { attempt, show } = writer(app, dialog, {
+    reader,
+    former: version,
+    label: 'Restore',
+    title: 'Restoring would change its value like this',
+    sides: (now) => [stored(now), stored(version)],
+    write: (condition) => app.api.call('restore', { ...request, ...condition }),
+    done(revision) {
+      app.announce(`Restored as revision ${revision}.`);
+      onwrite();
+    },
+  });
   dialog.run(async () => {
-    const request = { key: btoa(key), revision: version.mod_revision };
-    const old = await reader.read(version.mod_revision, dialog.signal).finally(() => fill(area));
-    const preview = (now) => compareValues(now, old);
     const now = seen ?? NOTHING;
     const { lease, remark, becomesPermanent } = await planLease(app, version, now);
-    fill(area, remark, preview(now));
-    const restore = writer(app, dialog, {
-      reader,
-      former: version,
-      area,
-      preview,
-      label: 'Restore',
-      write: (condition) => app.api.call('restore', { ...request, ...condition }),
-      done(revision) {
-        app.announce(`Restored as revision ${revision}.`);
-        onwrite();
-      },
-    });
+    await show(now, remark);
     dialog.ask(
       becomesPermanent ? 'Restore without a lease' : 'Restore',
-      restore(now, lease),
+      attempt(now, lease),
       becomesPermanent ? 'destroy' : 'primary',
     );
   });

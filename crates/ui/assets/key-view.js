@@ -1,12 +1,13 @@
 // One key: its metadata, its value and its history. It follows the key's changes.
 
 import { fill, h, refill } from './dom.js';
+import { download } from './downloads.js';
 import { bytes, number } from './format.js';
 import { heading } from './heading.js';
 import { codeView } from './highlight.js';
 import { historyView } from './history.js';
 import { deleteKey, editKey } from './key-dialogs.js';
-import { fileName, toText } from './keyname.js';
+import { toText } from './keyname.js';
 import { leaseButton } from './leases.js';
 import { Reader } from './reader.js';
 import { latest, serial } from './tasks.js';
@@ -38,7 +39,7 @@ export function keyView(app, key, signal) {
   let isUnavailable = false;
   let tab = 'Value';
   let history = null;
-  const reader = new Reader(app, key);
+  const reader = new Reader(app, key, signal);
   const [actions, problem, summary] = [h('div.row'), h('div.problem'), h('div')];
   const leaveTab = latest(signal);
   const { list, panel, select } = tabs('Views of the key', ['Value', 'History'], (name) => {
@@ -67,8 +68,11 @@ export function keyView(app, key, signal) {
       value !== undefined &&
       value?.mod_revision === next?.mod_revision &&
       value?.hidden === next?.hidden
-    )
+    ) {
+      // The key may have been written and deleted again in between.
+      history?.reload();
       return;
+    }
     value = next;
     drawActions();
     refill(
@@ -86,11 +90,11 @@ export function keyView(app, key, signal) {
   function drawActions() {
     refill(
       actions,
-      reader.isRevealed && button('Hide', () => reveal(false)),
+      reader.isRevealed && button('Hide', () => reader.reveal(false)),
       copyButton(app, 'Copy key', () => toText(key)),
       value && [
         typeof value.source === 'string' && copyButton(app, 'Copy value', () => value.source),
-        button('Download', download),
+        button('Download', save),
         app.canWrite && [
           button(value.hidden ? 'Reveal and edit' : 'Edit', edit),
           button('Delete', () => deleteKey(app, reader, value, load), 'danger'),
@@ -100,8 +104,7 @@ export function keyView(app, key, signal) {
   }
 
   // Shows or hides all versions of the key. Hiding is complete before the first request.
-  async function reveal(isRevealed = true) {
-    reader.isRevealed = isRevealed;
+  async function redraw() {
     value = reader.mask(value);
     drawActions();
     if (history) history.redraw();
@@ -111,37 +114,26 @@ export function keyView(app, key, signal) {
   }
 
   async function edit() {
-    if (value.hidden) await reveal();
+    if (value.hidden) {
+      reader.reveal();
+      await load();
+    }
     if (value && !value.hidden && !signal.aborted) editKey(app, reader, value, load);
   }
 
-  async function download() {
-    try {
-      await app.api.save(
-        'download',
-        { key: btoa(key), revision: value.mod_revision },
-        fileName(key, 'value'),
-      );
-    } catch (error) {
-      refill(problem, failure(error));
-    }
-  }
+  const save = () =>
+    download(app.api, key, value.mod_revision).catch((error) => refill(problem, failure(error)));
 
   function drawPanel() {
     if (value === undefined) fill(panel, loading());
     else if (tab === 'Value')
       replaceKeepingScroll(
         panel,
-        valueView(value, () => reveal()),
+        valueView(value, () => reader.reveal()),
       );
     else if (history) history.reload();
     else {
-      history = historyView(
-        app,
-        reader,
-        { current: () => value, onwrite: load, onreveal: () => reveal() },
-        leaveTab(),
-      );
+      history = historyView(app, reader, { current: () => value, onwrite: load }, leaveTab());
       fill(panel, history.element);
     }
   }
@@ -152,7 +144,7 @@ export function keyView(app, key, signal) {
     signal,
   );
   app.live.on('reset', load, signal);
-  app.privacy.addEventListener('change', () => reveal(false), { signal });
+  reader.addEventListener('change', redraw);
   app.live.on('state', ({ error }) => !error && isUnavailable && load(), signal);
   select(tab);
   load();

@@ -1,6 +1,7 @@
 // The screen of keys: the search and the tree on one side, and the selected key or folder on the
 // other.
 
+import { deletedKeysView } from './deleted.js';
 import { fill, h, icon } from './dom.js';
 import { folderView } from './folder-view.js';
 import { keyView } from './key-view.js';
@@ -38,13 +39,30 @@ export function keysScreen(app) {
     h('div.search', null, icon('key'), valueInput),
   );
   const detail = h('section.detail', { 'aria-label': 'Selection' });
-  const side = h('section.side', { 'aria-label': 'Key tree' }, fields, tree.summary, tree.element);
+  const deleted = h('div');
+  const side = h(
+    'section.side',
+    { 'aria-label': 'Key tree' },
+    fields,
+    tree.summary,
+    tree.element,
+    deleted,
+  );
   const element = h('div.keys', null, side, detail);
+
+  // The search text is a part of a value.
+  function mask() {
+    valueInput.type = app.privacy.hidesAll ? 'password' : 'search';
+  }
+  app.privacy.addEventListener('change', mask);
+  mask();
 
   const newSearch = latest();
   const read = () => readSearch(input.value, valueInput.value);
   async function search() {
     const [query, signal] = [read(), newSearch()];
+    const isOfNames = input.value !== '' && query.valueParts.length === 0;
+    fill(deleted, isOfNames && deletedKeysView(app.api, query, signal));
     if (query.parts.length > 0 && query.valueParts.length === 0) await sleep(DEBOUNCE_DELAY);
     if (!signal.aborted) await tree.search(query, signal);
   }
@@ -52,7 +70,8 @@ export function keysScreen(app) {
   fields.addEventListener('keydown', (event) => {
     if (event.key !== 'ArrowDown' && event.key !== 'Enter') return;
     event.preventDefault();
-    if (event.key === 'Enter' && (read().valueParts.length > 0 || tree.isOutdated))
+    const { parts, valueParts } = read();
+    if (event.key === 'Enter' && parts.length + valueParts.length > 0)
       search().then(() => tree.proceed());
     else tree.focus();
   });

@@ -2,7 +2,7 @@
 // keep-alives.
 
 import { Dialog } from './dialog.js';
-import { fill, h } from './dom.js';
+import { fill, h, refill } from './dom.js';
 import { duration, number, plural } from './format.js';
 import { fromText, link } from './keyname.js';
 import { screen } from './screen.js';
@@ -11,6 +11,9 @@ import { bar, button, card, empty, facts, loading, mono, note, table } from './w
 
 // A lease can have very many keys, so they are read less often than its TTL.
 const KEYS_INTERVAL = 30_000;
+const TTL_INTERVAL = 1000;
+// The dialog of a lease lists these keys at first, and ten times as many on each request.
+const FIRST_KEYS = 100;
 
 export function leasesScreen(app, signal) {
   // The cursors of the pages up to the one that is shown, and that of the next.
@@ -134,11 +137,29 @@ function showLease(app, id) {
   const area = h('div.stack', null, loading());
   const dialog = new Dialog(`Lease ${id}`, area);
   dialog.finish();
+  const remaining = h('span');
+  let limit = FIRST_KEYS;
+  async function countDown() {
+    try {
+      const { ttl } = await app.api.call('lease', { id, limit: 0 }, dialog.signal);
+      refill(remaining, duration(ttl));
+    } catch (error) {
+      refill(remaining, error.code === 'not_found' ? 'It has ended.' : 'Unknown');
+    }
+  }
+  function showMore() {
+    limit *= 10;
+    dialog.run(show);
+  }
   async function show(warning) {
-    const lease = await app.api.call('lease', { id }, dialog.signal).finally(() => fill(area));
+    const request = app.api.call('lease', { id, limit }, dialog.signal);
+    const lease = await request.finally(() => fill(area));
     const { keys, total } = lease;
-    const rest =
-      total > keys.length && h('p.aside', null, `and ${number(total - keys.length)} more`);
+    fill(remaining, duration(lease.ttl));
+    const rest = total > keys.length && [
+      h('p.aside', null, `and ${number(total - keys.length)} more`),
+      button('Show more keys', showMore, 'more'),
+    ];
     const list = table(
       'Keys',
       [['Key', ({ key, text }) => h('a', { href: link('key', atob(key)) }, mono(text))]],
@@ -147,7 +168,7 @@ function showLease(app, id) {
     fill(
       area,
       warning,
-      facts(['Expires in', duration(lease.ttl)], ['Granted TTL', duration(lease.granted_ttl)]),
+      facts(['Expires in', remaining], ['Granted TTL', duration(lease.granted_ttl)]),
       total === 0 ? empty('This lease has no keys') : h('div.boxed', null, list, rest),
     );
     if (!app.canWrite) return;
@@ -168,4 +189,5 @@ function showLease(app, id) {
     app.announce('The lease was revoked.');
   }
   dialog.run(show);
+  repeat(countDown, TTL_INTERVAL, dialog.signal);
 }

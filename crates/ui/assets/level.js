@@ -18,8 +18,10 @@ export class Level {
   isRestricted = false;
   // The keys that the server has read for the entries.
   keysRead = 0;
-  // Whether a search that reads all keys has missed changes.
-  isOutdated = false;
+  // The revision of the first page, and that of the last write that a search which reads all keys
+  // does not follow.
+  #revision = Infinity;
+  #writtenAt = 0;
   // The keys that were deleted after such a search began. A page on its way may still have them.
   #deleted = new Set();
   #api;
@@ -48,6 +50,15 @@ export class Level {
     return this.valueParts.length > 0;
   }
 
+  get isOutdated() {
+    return this.isLoaded && this.#writtenAt > this.#revision;
+  }
+
+  // Notes that changes may have been missed.
+  markOutdated() {
+    this.#writtenAt = Infinity;
+  }
+
   // Reads as many pages as are loaded again. Open folders stay open.
   reload() {
     this.#wantsReload = true;
@@ -61,9 +72,13 @@ export class Level {
 
   // Removes the deleted keys from a search that is too expensive to repeat.
   dropDeleted(changes) {
-    for (const { key, deleted } of changes) {
-      if (!deleted) this.isOutdated ||= this.#deleted.delete(key);
-      else if (this.find(key) || !this.isLoaded || this.isFilling) this.#deleted.add(key);
+    for (const { key, deleted, mod_revision: revision } of changes) {
+      if (!key.startsWith(this.prefix)) continue;
+      if (!deleted) {
+        this.#deleted.delete(key);
+        if (this.readsValues || !this.find(key))
+          this.#writtenAt = Math.max(this.#writtenAt, revision);
+      } else if (this.find(key) || !this.isLoaded || this.isFilling) this.#deleted.add(key);
     }
     this.entries = this.entries.filter(({ key }) => !this.#deleted.has(key));
     this.#onchange();
@@ -116,6 +131,7 @@ export class Level {
         limit,
       };
       const page = await this.#api.call(this.route, request, this.#signal);
+      this.#revision = Math.min(this.#revision, page.revision);
       this.keysRead += page.keys_read;
       entries = [
         ...entries,

@@ -10,7 +10,7 @@ const RECENT_MAX = 500;
 // Sends four events. `changes` has a list of `{ key, text, deleted, mod_revision }` as its detail.
 // `reset` says that changes may have been missed, so that views must reload. `recent` says that the
 // changes before the connection have arrived. `state` has `{ error }`, which is null while the
-// cluster responds.
+// cluster responds, and undefined until that is known.
 export class Live extends EventTarget {
   // The last change of the most recently changed keys, newest first.
   recent = [];
@@ -30,6 +30,7 @@ export class Live extends EventTarget {
 
   async start() {
     const signal = this.#restart();
+    this.#send('state', {});
     while (!signal.aborted && !document.hidden) {
       let delay = RETRY_DELAY;
       try {

@@ -9,7 +9,7 @@ import { Dialog } from './dialog.js';
 import { doctorScreen } from './doctor.js';
 import { fill, h, icon } from './dom.js';
 import { visible } from './format.js';
-import { showHealth } from './health.js';
+import { Health, showHealth } from './health.js';
 import { keysScreen } from './keys.js';
 import { leasesScreen } from './leases.js';
 import { Live } from './live.js';
@@ -64,7 +64,8 @@ function route(app, nav, main) {
     Object.entries(TITLES).map(([name, title]) => [name, h('a', { href: `#/${name}` }, title)]),
   );
   const keys = keysScreen(app);
-  const persistentScreens = { usage: usageScreen(app), doctor: doctorScreen(app) };
+  const doctor = doctorScreen(app);
+  const persistentScreens = { usage: usageScreen(app), doctor: doctor.element };
   const leave = latest();
   // In a narrow window, the links scroll.
   const revealLink = () =>
@@ -74,6 +75,11 @@ function route(app, nav, main) {
     if (!Dialog.leave()) {
       history.pushState(null, '', address);
       return;
+    }
+    // A link that promises remedies must not open an old report.
+    if (location.hash === '#/doctor?run') {
+      history.replaceState(null, '', '#/doctor');
+      doctor.run();
     }
     address = location.href;
     const [, path, query = ''] = /^#\/(\w+)(?:\?(.*))?$/s.exec(location.hash) ?? [];
@@ -155,6 +161,7 @@ async function start() {
   const app = {
     api,
     privacy,
+    health: new Health(api),
     live: new Live(api),
     canWrite: session.write,
     canManageUsers: session.manage_users,

@@ -3,7 +3,7 @@
 
 import { h } from './dom.js';
 
-const THEMES = { system: 'System theme', light: 'Light', dark: 'Dark' };
+const THEMES = { system: 'System', light: 'Light', dark: 'Dark' };
 
 export function themeSwitch() {
   const select = h(

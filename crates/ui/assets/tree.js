@@ -104,13 +104,9 @@ export class Tree {
     this.#current?.focus();
   }
 
-  get isOutdated() {
-    return this.#root.isOutdated;
-  }
-
   reload() {
     if (this.#root.readsAllKeys) {
-      this.#root.isOutdated = !this.#isHeld;
+      if (!this.#isHeld) this.#root.markOutdated();
       this.#draw();
       return;
     }
@@ -251,7 +247,9 @@ export class Tree {
     if (isFilling && readsAllKeys)
       return `Searching: ${plural(keysRead, 'key')} read, ${entries.length} found`;
     const found = `${cursor === null ? '' : 'At least '}${plural(entries.length, 'key')}`;
-    return this.isOutdated ? `${found} before the last changes. Enter searches again.` : found;
+    return this.#root.isOutdated
+      ? `${found} before the last changes. Enter searches again.`
+      : found;
   }
 
   #rootState() {
@@ -266,6 +264,8 @@ export class Tree {
       return isRestricted && note('plain', 'Only the keys that you may read are listed.');
     if (error) return failure(error, () => this.#root.reload());
     if (!isLoaded || isFilling) return loading();
+    if (this.#root.isOutdated)
+      return empty('Nothing was found before the last changes', 'Enter searches again.');
     if (readsValues)
       return empty(
         'No value contains this',

@@ -56,13 +56,14 @@ export const measuredAt = ({ time, revision }) =>
 export function ranking(usage, prefix, firstOrder, remeasure) {
   const element = h('div.usage');
   const writesHint = usage.writes_since
-    ? `Writes are the puts and deletions in the history, from revision ${usage.writes_since} on. They include deleted keys.`
-    : 'Writes count since the creation of each key. Rank by writes to count those in the history, also of deleted keys.';
+    ? `Writes are the puts and deletions in the history, from revision ${usage.writes_since} on, and are ranked by the bytes written. They include deleted keys.`
+    : 'Writes count since the creation of each key. Rank by writes to see what fills the history, deleted keys included.';
   function draw(order) {
     if (order === 'writes' && !usage.writes_since) {
       remeasure(order);
       return;
     }
+    const score = order === 'writes' ? 'written' : order;
     // A row's name leaves out what the row above it in the tree shows.
     const above = [prefix];
     const rows = usage[`by_${order}`].map((row) => {
@@ -90,12 +91,13 @@ export function ranking(usage, prefix, firstOrder, remeasure) {
           ['Folder or key', name],
           [
             h('span.unseen', null, 'Share'),
-            (row) => bar('accent', row[order] / usage.total[order]),
+            (row) => bar('accent', row[score] / usage.total[score]),
             'share',
           ],
           ['Size', (row) => bytes(row.bytes), 'number tight'],
           ['Keys', (row) => number(row.keys), 'number tight'],
           ['Writes', (row) => number(row.writes), 'number tight'],
+          ...(usage.writes_since ? [['Written', (row) => bytes(row.written), 'number tight']] : []),
         ],
         rows,
       ),
@@ -181,7 +183,7 @@ function tiles({ total, file }) {
       part(
         'History and overhead',
         file.history_and_overhead,
-        'Compacting turns history into free space.',
+        'Rank by writes to see its source. Compacting turns history into free space.',
       ),
     file && part('Free space', file.free, 'Defragmenting reclaims it.'),
   );

@@ -4,7 +4,6 @@
 mod auth;
 mod busy;
 mod diagnostics;
-mod forecast;
 mod leases;
 mod maintenance;
 mod overview;

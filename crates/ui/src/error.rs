@@ -123,7 +123,7 @@ impl From<client::Error> for Error {
             }
             GrpcCode::Unavailable | GrpcCode::DeadlineExceeded | GrpcCode::Canceled => {
                 Code::Unavailable.with_message(format!(
-                    "The cluster does not answer ({error}). Check that a majority of its members is running."
+                    "The cluster does not answer ({error}). Check that the endpoints are reachable, and that a majority of the members is running."
                 ))
             }
             _ => Code::Invalid.with_message(format!("The cluster refuses the request ({error}).")),

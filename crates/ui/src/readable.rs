@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum size of the rendered text.
 const CONTENT_BYTES_MAX: usize = 256 << 10;
+/// The same for a comparison before a write, which must show a change anywhere in the value.
+const WHOLE_BYTES_MAX: usize = 32 << 20;
 /// How many leading bytes are examined to detect YAML.
 const YAML_BYTES_MAX: usize = 32 << 10;
 const YAML_DEPTH_MAX: usize = 64;
@@ -49,43 +51,54 @@ pub(crate) struct Readable {
     hidden: bool,
 }
 
-impl Readable {
-    pub(crate) fn mark_if_secret(&mut self, key: &[u8], value: &[u8]) {
-        self.secret = secret::reason(key, value, self);
-    }
+/// What the web UI asks to see of a value.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct View {
+    /// Whether a secret is shown too.
+    reveal: bool,
+    /// Whether a large value is rendered beyond its beginning.
+    whole: bool,
+}
 
-    /// Removes the whole text of a secret. Masking only its fields would miss copies, such as the
+impl Readable {
+    /// A hidden secret loses its whole text. Masking only its fields would miss copies, such as the
     /// one that `kubectl apply` keeps in an annotation.
-    pub(crate) fn hide_if_secret(&mut self) {
-        self.hidden = self.secret.is_some();
-        if self.hidden {
-            self.content.clear();
-            self.source = None;
+    pub(crate) fn new(key: &[u8], value: &[u8], view: View) -> Self {
+        let mut readable =
+            render(value, if view.whole { WHOLE_BYTES_MAX } else { CONTENT_BYTES_MAX });
+        readable.secret = secret::reason(key, value, &readable);
+        readable.hidden = readable.secret.is_some() && !view.reveal;
+        if readable.hidden {
+            readable.content.clear();
+            readable.source = None;
         }
+        readable
     }
 }
 
-pub(crate) fn render(value: &[u8]) -> Readable {
+fn render(value: &[u8], bytes_max: usize) -> Readable {
     let text = as_text(value);
     // Each renderer stops soon after the limit, so that the truncation below is detected.
-    let (kind, mut content, kubernetes) = if let Some((meta, yaml)) = kubernetes::render(value) {
-        (Kind::Kubernetes, yaml, Some(meta))
-    } else if let Some(text) = text {
-        match json::indent(text) {
-            Some(json) if json.starts_with('{') => {
-                (Kind::Json, json, serde_json::from_str(text).ok())
+    let (kind, mut content, kubernetes) =
+        if let Some((meta, yaml)) = kubernetes::render(value, bytes_max) {
+            (Kind::Kubernetes, yaml, Some(meta))
+        } else if let Some(text) = text {
+            match json::indent(text, bytes_max) {
+                Some(json) if json.starts_with('{') => {
+                    (Kind::Json, json, serde_json::from_str(text).ok())
+                }
+                Some(json) => (Kind::Json, json, None),
+                None => {
+                    let kind = if is_yaml(text) { Kind::Yaml } else { Kind::Text };
+                    (kind, truncate_to_bytes(text, bytes_max + 4).to_owned(), None)
+                }
             }
-            Some(json) => (Kind::Json, json, None),
-            None => {
-                let kind = if is_yaml(text) { Kind::Yaml } else { Kind::Text };
-                (kind, truncate_to_bytes(text, CONTENT_BYTES_MAX + 4).to_owned(), None)
-            }
-        }
-    } else {
-        (Kind::Binary, hex_dump(value), None)
-    };
-    let is_truncated = content.len() > CONTENT_BYTES_MAX;
-    content.truncate(truncate_to_bytes(&content, CONTENT_BYTES_MAX).len());
+        } else {
+            (Kind::Binary, hex_dump(value, bytes_max), None)
+        };
+    let is_truncated = content.len() > bytes_max;
+    content.truncate(truncate_to_bytes(&content, bytes_max).len());
     let source = text.filter(|text| text.len() <= CONTENT_BYTES_MAX).map(str::to_owned);
     Readable { kind, content, cut: is_truncated, source, kubernetes, secret: None, hidden: false }
 }
@@ -126,10 +139,10 @@ fn is_yaml(text: &str) -> bool {
 }
 
 /// Formats bytes as `hexdump -C` does.
-fn hex_dump(bytes: &[u8]) -> String {
+fn hex_dump(bytes: &[u8], bytes_max: usize) -> String {
     let mut out = String::new();
     for (row, bytes) in bytes.chunks(16).enumerate() {
-        if out.len() > CONTENT_BYTES_MAX {
+        if out.len() > bytes_max {
             break;
         }
         let _ = write!(out, "{:08x} ", row * 16);
@@ -151,7 +164,22 @@ fn hex_dump(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{CONTENT_BYTES_MAX, Kind, render};
+    use super::{CONTENT_BYTES_MAX, Kind, Readable, View};
+
+    fn render(value: &[u8]) -> Readable {
+        super::render(value, CONTENT_BYTES_MAX)
+    }
+
+    #[test]
+    fn the_whole_view_shows_the_end_of_a_large_value_unless_it_is_secret() {
+        let whole = |last: &str| {
+            let value = format!(r#"{{"a":"{}","{last}":"x"}}"#, "a".repeat(CONTENT_BYTES_MAX));
+            Readable::new(b"key", value.as_bytes(), View { reveal: false, whole: true })
+        };
+        let readable = whole("last");
+        assert!(!readable.cut && readable.content.ends_with("\n  \"last\": \"x\"\n}"));
+        assert_eq!(whole("password").content, "");
+    }
 
     #[test]
     fn kinds_are_detected() {

@@ -52,6 +52,8 @@ pub struct Sums {
     /// How often they were written since their creation. With [`Request::history`], the puts and
     /// deletions that are not compacted, also of keys that no longer exist.
     pub writes: u64,
+    /// The bytes of the names and values of those writes; 0 without [`Request::history`].
+    pub written: u64,
 }
 
 /// A folder or a key.
@@ -113,7 +115,7 @@ pub struct Usage {
     pub by_bytes: Vec<Row>,
     /// Those with the most keys.
     pub by_keys: Vec<Row>,
-    /// Those with the most writes.
+    /// Those that fill the history most, by its bytes; or, if it was not read, by their writes.
     pub by_writes: Vec<Row>,
 }
 
@@ -194,13 +196,13 @@ async fn read(
     let mut keys_read = 0;
     while let Some(keys) = scan.next().await.map_err(explain_compaction)? {
         for kv in &keys {
-            let mut writes = kv.version.unsigned_abs();
+            let mut sums = Sums { writes: kv.version.unsigned_abs(), ..Sums::default() };
             if let Some(history) = &mut history {
                 add_deleted_keys(&mut top_usage, history, Some(&kv.key));
-                writes = history.take(&kv.key);
+                sums = history.take(&kv.key);
             }
             let bytes = (kv.key.len() + kv.value.len()) as u64;
-            top_usage.add(&kv.key, Sums { keys: 1, bytes, writes });
+            top_usage.add(&kv.key, Sums { keys: 1, bytes, ..sums });
         }
         keys_read += keys.len() as u64;
         progress(revisions + keys_read, revisions + count);
@@ -231,8 +233,8 @@ async fn read(
 
 /// Adds the keys before `end` that only the history has.
 fn add_deleted_keys(top_usage: &mut TopUsage, history: &mut Writes, end: Option<&Bytes>) {
-    while let Some((key, writes)) = history.take_first_before(end) {
-        top_usage.add(&key, Sums { writes, ..Sums::default() });
+    while let Some((key, sums)) = history.take_first_before(end) {
+        top_usage.add(&key, sums);
     }
 }
 

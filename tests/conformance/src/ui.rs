@@ -51,11 +51,13 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-/// Checks that Chromium is there, installs the libraries, and returns their directory.
+/// Checks that the browsers are there, installs the libraries, and returns their directory.
 ///
 /// # Errors
 /// What is missing on this machine.
 fn prepare(source: &Path) -> Result<PathBuf, String> {
-    process::succeed(Command::new("chromium").arg("--version"), Duration::from_secs(60))?;
+    for browser in ["chromium", "firefox-esr"] {
+        process::succeed(Command::new(browser).arg("--version"), Duration::from_secs(60))?;
+    }
     zoo::node_modules(source.to_owned(), harness::root().join("target/conformance/ui"))
 }

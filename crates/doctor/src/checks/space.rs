@@ -6,16 +6,15 @@ use super::quotas::retention;
 use super::standby::is_quota_exempt_standby;
 use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
+use crate::forecast::{Forecast, Size, SizeHistory};
 use crate::no_space::SpaceStatus;
+use crate::state::Sample;
 use crate::text::{DAY, MINUTE, format_duration, size};
 use crate::thresholds::{
     DISK_FREE_BYTES_MIN, FORECAST_SECONDS, FRAGMENTED_BYTES_MIN, FRAGMENTED_PERCENT,
     FRAGMENTED_QUOTA_DIVISOR, QUOTA_CRITICAL_PERCENT, QUOTA_WARNING_PERCENT,
 };
 
-/// Less growth during the observation is noise: the bytes in use vary by some pages with each
-/// commit.
-const GROWTH_BYTES_MIN: i64 = 1 << 20;
 /// With compaction, usage rises and falls periodically, and the observation sees only one slope. So
 /// growth counts only if the next compaction may come too late.
 const HORIZON_WITH_COMPACTIONS: i64 = 15 * MINUTE;
@@ -219,6 +218,19 @@ fn standby_quota(node: Node<'_>, quota: i64, voters_quota: i64, results: &mut Ch
     }
 }
 
+/// The forecast from the caller's longer observation, or else from the doctor's two samples.
+fn forecast_of(node: Node<'_>, quota: i64) -> Option<Forecast> {
+    let at = |time, Sample { status, .. }: &Sample| Size {
+        time,
+        size: status.db_size,
+        in_use: status.db_size_in_use,
+    };
+    let own =
+        SizeHistory([at(0.0, &node.first), at(node.elapsed.as_secs_f64(), &node.last)].into());
+    let longer = node.options.size_histories.get(&node.member.entry.id);
+    longer.into_iter().chain([&own]).find_map(|history| history.forecast(Some(quota)))
+}
+
 pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let forecasts = cluster
         .reachable
@@ -226,21 +238,16 @@ pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
         .filter(|node| !is_quota_exempt_standby(**node))
         .filter_map(|node| {
             let quota = quota_of(*node, results)?;
-            let in_use = node.last.status.db_size_in_use;
-            let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
-            if growth < GROWTH_BYTES_MIN {
-                return None;
-            }
-            let rate = growth as f64 / node.elapsed.as_secs_f64();
-            let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
+            let forecast = forecast_of(*node, quota)?;
+            let seconds_to_quota = forecast.seconds_to_quota? as i64;
             let is_compacted = node.number(COMPACT_REVISION_METRIC, results)? > 0;
             let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { FORECAST_SECONDS };
             let evidence = format!(
                 "{}; quota {}; grew by {} in {:.1} s",
                 describe_db_size(*node),
                 size(quota),
-                size(growth),
-                node.elapsed.as_secs_f64()
+                size((forecast.bytes_per_second * forecast.observed_seconds).round() as i64),
+                forecast.observed_seconds
             );
             if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
         });

@@ -585,6 +585,18 @@ fn space_checks_use_the_quota_and_the_free_space() {
 }
 
 #[test]
+fn the_forecast_uses_a_longer_observation_of_the_caller() {
+    let state = with_third_member(|_| {});
+    let mut history = crate::SizeHistory::default();
+    for second in [0, 30, 60] {
+        history.add(crate::Size { time: second as f64, size: 0, in_use: second * MIB / 4 });
+    }
+    let options = Options { size_histories: [(3, history)].into(), ..Options::default() };
+    let findings = run_checks(&state, &options, NOW).findings;
+    assert!(findings.iter().any(|finding| finding.check == "forecast"), "{findings:?}");
+}
+
+#[test]
 fn growth_between_compactions_counts_only_if_the_quota_is_near() {
     for (growth, compacted, is_reported) in
         [(MIB - 1, 0, false), (MIB, 0, true), (MIB, 9, false), (7 * MIB, 9, true)]

@@ -360,6 +360,17 @@ fn the_busy_endpoint_ranks_keys_prefixes_and_clients_and_counts_watchers_and_lea
 }
 
 #[test]
+fn a_failed_login_is_not_among_the_slowest_requests() {
+    let scratch = Scratch::new("busy-logins");
+    let server = Launch::new(&scratch.data()).start();
+    for (path, body) in [("auth/authenticate", r#"{"name":"a"}"#), ("auth/enable", "{}")] {
+        assert_ne!(request(&server, &format!("POST /v3/{path}"), "", body).0, 200);
+    }
+    let busy = server.page("/debug/busy");
+    assert!(busy.contains("AuthEnable") && !busy.contains("Authenticate"), "{busy}");
+}
+
+#[test]
 fn keys_and_settings_are_shown_only_to_root_and_never_at_the_metrics_port() {
     let scratch = Scratch::new("busy-users");
     let host = Host::reserve();

@@ -113,6 +113,7 @@ fn options(session: &Session) -> Result<Options, Exit> {
         timeout: session.timeout(),
         allow_unsafe_release: session.input.bool(ALLOW_UNSAFE_RELEASE.name),
         variables: advice::access_variables(&session.input),
+        ..Options::default()
     })
 }
 

@@ -29,7 +29,7 @@ const ORDERS: &[&str] = &["bytes", "keys", "writes"];
 const FLAGS: &[Flag] = &[
     Flag::new("limit", Kind::Int, "20", "number of prefixes and keys to list"),
     Flag::new("depth", Kind::Int, "16", "maximum number of path segments below the prefix to group by"),
-    Flag::new("sort", Kind::Text, "bytes", "sort order: bytes, keys, or writes (in the history, also of deleted keys)")
+    Flag::new("sort", Kind::Text, "bytes", "sort order: bytes, keys, or writes (their bytes in the history, also of deleted keys)")
         .choices(ORDERS),
 ];
 
@@ -85,21 +85,24 @@ fn as_json(usage: &Usage, rows: &[Row]) -> String {
 
 /// The statistics come before the names, so that no name can push them off the terminal.
 fn as_text(session: &Session, usage: &Usage, rows: &[Row]) -> String {
-    let line = |[bytes, share, keys, writes]: [&str; 4], name: &str| {
-        format!("{bytes:>7}  {share:>5}  {keys:>9}  {writes:>10}  {name}\n")
+    let line = |[bytes, share, keys, writes, written]: [&str; 5], name: &str| {
+        let written =
+            if usage.writes_since.is_some() { format!("{written:>7}  ") } else { String::new() };
+        format!("{bytes:>7}  {share:>5}  {keys:>9}  {writes:>10}  {written}{name}\n")
     };
     let columns = |sums: Sums, name: &str| {
         let share = percent(sums.bytes, usage.total.bytes);
-        line([&size(sums.bytes), &share, &sums.keys.to_string(), &sums.writes.to_string()], name)
+        let [keys, writes] = [sums.keys, sums.writes].map(|count| count.to_string());
+        line([&size(sums.bytes), &share, &keys, &writes, &size(sums.written)], name)
     };
-    let mut out = line(["SIZE", "SHARE", "KEYS", "WRITES"], "FOLDER OR KEY");
+    let mut out = line(["SIZE", "SHARE", "KEYS", "WRITES", "WRITTEN"], "FOLDER OR KEY");
     for row in rows {
         out += &columns(row.sums, &("  ".repeat(row.level) + &row.text()));
     }
     out += &columns(usage.total, &format!("total at revision {}", usage.revision));
     if let Some(revision) = usage.writes_since {
         out += &format!(
-            "WRITES are the puts and deletions in the history, from revision {revision} on.\n"
+            "WRITES are the puts and deletions in the history, from revision {revision} on. WRITTEN is their size.\n"
         );
     }
     if usage.restricted {
@@ -155,7 +158,7 @@ fn file_lines(session: &Session, file: &File) -> String {
             (in_use - overhead, "current keys and values"),
             (
                 overhead,
-                "history and overhead; `etcdctl compaction REVISION` turns history into free space",
+                "history and overhead; `--sort writes` shows its source, and `etcdctl compaction REVISION` turns history into free space",
             ),
         ],
         None => vec![(in_use, "all keys, their history and overhead")],

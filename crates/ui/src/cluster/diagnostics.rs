@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 
+use super::OverviewReceiver;
 use crate::error::{Code, Result};
 use crate::store::Store;
 
@@ -31,6 +32,7 @@ const ON_REQUEST: [Check; 8] = [
 #[derive(Debug)]
 pub(crate) struct Doctor {
     anonymous: Option<Client>,
+    overviews: OverviewReceiver,
     /// Has one permit, since a complete examination makes each member read its database.
     permits: Semaphore,
     /// The result of the last background examination; null until the first has ended.
@@ -38,8 +40,9 @@ pub(crate) struct Doctor {
 }
 
 impl Doctor {
-    pub(crate) fn new(anonymous: Option<Client>) -> Self {
-        Self { anonymous, permits: Semaphore::new(1), health: watch::Sender::new(Value::Null) }
+    pub(crate) fn new(anonymous: Option<Client>, overviews: OverviewReceiver) -> Self {
+        let health = watch::Sender::new(Value::Null);
+        Self { anonymous, overviews, permits: Semaphore::new(1), health }
     }
 
     pub(crate) fn health(&self) -> Value {
@@ -63,8 +66,14 @@ impl Doctor {
 
     async fn examine(&self, store: &Store, skip: &[Check]) -> Value {
         let skip = skip.iter().copied().collect();
-        let options =
-            doctor::Options { timeout: store.timeout, skip, ..doctor::Options::default() };
+        let overview = self.overviews.borrow().clone();
+        let size_histories = overview.map(|it| it.size_histories.clone()).unwrap_or_default();
+        let options = doctor::Options {
+            timeout: store.timeout,
+            skip,
+            size_histories,
+            ..doctor::Options::default()
+        };
         let report = Box::pin(self.report(store, &options)).await;
         let mut result = json!(report);
         result["verdict"] = json!(report.verdict());

@@ -12,7 +12,7 @@ use crate::wire::{Base64, Key, LeaseId, digest};
 
 const DEFAULT_LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
-const KEYS_MAX: usize = 100;
+const DEFAULT_KEYS: usize = 100;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct LeasesRequest {
@@ -26,6 +26,8 @@ pub(crate) struct LeasesRequest {
 #[derive(Debug, Deserialize)]
 pub(crate) struct LeaseRequest {
     id: LeaseId,
+    /// How many keys to list. With 0 they are not read, so the user needs no access to them.
+    limit: Option<usize>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -46,7 +48,9 @@ pub(crate) async fn leases(store: &Store, request: LeasesRequest) -> Result<Valu
             Err(error) if error.code == Code::Denied => None,
             response => response?.kvs.first().map(|kv| LeaseId(kv.lease)),
         };
-        ids.retain(|id| Some(*id) == lease_of_key || id.to_string().contains(&part));
+        // The JSON API shows IDs in decimal.
+        let named = [lease_of_key, part.parse().ok().map(LeaseId)];
+        ids.retain(|id| named.contains(&Some(*id)) || id.to_string().contains(&part));
     }
     let total = ids.len();
     ids.retain(|id| Some(*id) >= request.cursor);
@@ -63,8 +67,9 @@ pub(crate) async fn leases(store: &Store, request: LeasesRequest) -> Result<Valu
 }
 
 pub(crate) async fn lease(store: &Store, request: LeaseRequest) -> Result<Value> {
-    let lease = read_with_keys(store, request.id).await?;
-    let keys: Vec<Key> = lease.keys.iter().take(KEYS_MAX).cloned().map(Key).collect();
+    let limit = request.limit.unwrap_or(DEFAULT_KEYS);
+    let lease = read(store, request.id, limit > 0).await?;
+    let keys: Vec<Key> = lease.keys.iter().take(limit).cloned().map(Key).collect();
     Ok(json!({
         "id": request.id,
         "ttl": lease.ttl,
@@ -77,16 +82,16 @@ pub(crate) async fn lease(store: &Store, request: LeaseRequest) -> Result<Value>
 
 /// etcd's API has no conditional revocation, so the keys are compared directly before it.
 pub(crate) async fn revoke(store: &Store, request: RevokeRequest) -> Result<Value> {
-    if digest(&read_with_keys(store, request.id).await?.keys) != request.keys_digest {
+    if digest(&read(store, request.id, true).await?.keys) != request.keys_digest {
         return Err(Code::Conflict.with_message("The keys of the lease have changed."));
     }
     store.client.lease_revoke(request.id.0).await.map_err(Error::from_write_error)?;
     Ok(json!({}))
 }
 
-/// Reads a lease with its keys, which are sorted.
-async fn read_with_keys(store: &Store, id: LeaseId) -> Result<LeaseTimeToLiveResponse> {
-    let mut lease = store.client.lease_time_to_live(id.0, true).await?;
+/// Reads a lease, and sorts its keys.
+async fn read(store: &Store, id: LeaseId, with_keys: bool) -> Result<LeaseTimeToLiveResponse> {
+    let mut lease = store.client.lease_time_to_live(id.0, with_keys).await?;
     if lease.ttl < 0 {
         return Err(Error::lease_not_found());
     }

@@ -1,13 +1,14 @@
 //! The state of the cluster at the last sample, as the web UI receives it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::maintenance::StatusResponse;
+use doctor::{Forecast, Size, SizeHistory};
 use serde::Serialize;
 use tokio::sync::watch;
 
-use super::forecast::{Forecast, Sample};
 use crate::error::{Error, Result};
 use crate::wire::Id;
 
@@ -41,6 +42,9 @@ pub(crate) struct Overview {
     pub(super) members: Vec<Member>,
     pub(super) alarms: Vec<Alarm>,
     pub(super) database: Option<Database>,
+    /// By the members' IDs. The doctor makes its forecast from the same samples.
+    #[serde(skip)]
+    pub(super) size_histories: BTreeMap<u64, SizeHistory>,
 }
 
 #[derive(Debug, Serialize)]
@@ -131,7 +135,7 @@ pub(super) struct Database {
     pub(super) size: i64,
     pub(super) in_use: i64,
     pub(super) quota: Option<i64>,
-    pub(super) samples: Vec<Sample>,
+    pub(super) samples: Vec<Size>,
     pub(super) forecast: Option<Forecast>,
 }
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use client::Client;
 use client::maintenance::StatusResponse;
+use doctor::{Size, SizeHistory};
 use futures_util::future::{join, join_all};
 use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::forecast::{Sample, SizeHistory};
 use super::overview::{Alarm, Database, Member, Overview, Status};
 use crate::error::{Code, Error};
 use crate::wire::Id;
@@ -63,7 +63,7 @@ struct Sampler {
     /// The endpoint at which each member last responded. Behind a tunnel, it is not the one that
     /// the member advertises.
     endpoints: BTreeMap<Id, String>,
-    size_histories: BTreeMap<Id, SizeHistory>,
+    size_histories: BTreeMap<u64, SizeHistory>,
 }
 
 impl Sampler {
@@ -85,7 +85,7 @@ impl Sampler {
         new_endpoints.retain(|endpoint| !responses.contains_key(endpoint));
         responses.extend(self.fetch_statuses(new_endpoints).await);
         self.status_rpcs.retain(|endpoint| responses.contains_key(endpoint));
-        self.size_histories.retain(|id, _| self.endpoints.contains_key(id));
+        self.size_histories.retain(|id, _| self.endpoints.contains_key(&Id(*id)));
         self.summarize(&responses)
     }
 
@@ -116,15 +116,15 @@ impl Sampler {
     /// Records the sizes of all databases, and describes the one that is closest to its quota.
     fn fullest_database(&mut self, members: &[Member]) -> Option<Database> {
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
-        let time = Timestamp::now().as_second();
+        let time = Timestamp::now().as_second() as f64;
         for status in statuses() {
-            let sample = Sample { time, size: status.db_size, in_use: status.db_size_in_use };
-            self.size_histories.entry(status.member_id).or_default().add(sample);
+            let sample = Size { time, size: status.db_size, in_use: status.db_size_in_use };
+            self.size_histories.entry(status.member_id.0).or_default().add(sample);
         }
         let share =
             |status: &Status| status.db_size as f64 / status.quota.unwrap_or(DEFAULT_QUOTA) as f64;
         let fullest = statuses().max_by(|a, b| share(a).total_cmp(&share(b)))?;
-        let history = self.size_histories.get(&fullest.member_id)?;
+        let history = self.size_histories.get(&fullest.member_id.0)?;
         Some(Database {
             member: fullest.member_id,
             size: fullest.db_size,
@@ -144,7 +144,7 @@ impl Sampler {
             followers.max_by_key(|status| status.raft_term).and_then(|status| status.leader_id);
         let failures = responses.values().filter_map(|result| result.as_ref().err());
         let error = match (statuses().next(), failures.min_by_key(|failure| !failure.responds)) {
-            (Some(_), _) if leader.is_some() => None,
+            (Some(_), _) if leader.is_some() => self.endpoints_error(responses),
             (Some(_), _) => Some(
                 "The cluster has no leader. Check that a majority of its members is running."
                     .to_owned(),
@@ -159,7 +159,25 @@ impl Sampler {
         let cluster_id = statuses().next().map(|status| status.cluster_id);
         let revision = statuses().map(|status| status.revision).max();
         let alarms = alarms.into_iter().collect();
-        Overview { cluster_id, leader, revision, error, members, alarms, database }
+        let size_histories = self.size_histories.clone();
+        Overview { cluster_id, leader, revision, error, members, alarms, database, size_histories }
+    }
+
+    /// Why the web UI cannot use a cluster that has a leader. Keys are read only through the user's
+    /// endpoints, while statuses also come from the other members.
+    fn endpoints_error(&self, responses: &Statuses) -> Option<String> {
+        let endpoints = self.client.endpoints();
+        let is_usable = |endpoint: &String| match responses.get(endpoint) {
+            Some(Ok(status)) => status.leader_id.is_some(),
+            Some(Err(failure)) => failure.responds,
+            None => true,
+        };
+        (!endpoints.iter().any(is_usable)).then(|| {
+            format!(
+                "The cluster has a leader, but it cannot be reached through {}. Start etcdctl ui with all members in --endpoints.",
+                endpoints.join(", ")
+            )
+        })
     }
 
     fn member(&self, member: &client::cluster::Member, responses: &Statuses) -> Member {

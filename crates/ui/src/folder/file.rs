@@ -83,7 +83,9 @@ impl File {
             return Err(import_error("it is empty"));
         }
         let raw: RawFile = serde_json::from_str(&text).map_err(|error| {
-            let detail = display(error.to_string().as_bytes());
+            // The part before this quotes what was found, which may be a secret.
+            let detail = error.to_string();
+            let detail = &detail[detail.rfind(", expected ").map_or(0, |comma| comma + 2)..];
             import_error(&match error.classify() {
                 Category::Eof => format!("it ends too early; was it saved completely? ({detail})"),
                 Category::Data => format!("it is not an export of this page ({detail})"),
@@ -120,8 +122,12 @@ impl File {
     /// Whether `key` had this value when it was exported. Revisions cannot tell, because two
     /// clusters may have the same ID and the same revisions.
     pub(super) fn was_exported_with(&self, key: &Bytes, value: &Bytes) -> bool {
-        let index = self.entries.binary_search_by(|entry| entry.key.cmp(key));
-        index.is_ok_and(|index| self.entries[index].digest == Some(digest([value])))
+        self.entry(key).is_some_and(|entry| entry.digest == Some(digest([value])))
+    }
+
+    pub(super) fn entry(&self, key: &Bytes) -> Option<&Entry> {
+        let index = self.entries.binary_search_by(|entry| entry.key.cmp(key)).ok()?;
+        Some(&self.entries[index])
     }
 }
 
@@ -144,6 +150,19 @@ mod tests {
             let pairs: Vec<_> =
                 entries.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
             assert_eq!(pairs, [(&b"\0\xff"[..], &b""[..]), (b"b", "ü😀".as_bytes())]);
+        }
+    }
+
+    #[test]
+    fn an_import_error_shows_no_value() {
+        for text in [
+            r#"{"keys":[{"key":"a","value":4711}]}"#,
+            r#"{"keys":["4711, expected 4711"]}"#,
+            r#"{"keys":"4711"}"#,
+            r#"[["4711"]]"#,
+        ] {
+            let message = File::parse(text.as_bytes()).expect_err(text).message;
+            assert!(message.contains("(expected ") && !message.contains("4711"), "{message}");
         }
     }
 

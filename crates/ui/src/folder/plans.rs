@@ -11,7 +11,9 @@ use tokio::sync::Semaphore;
 
 use super::apply::Job;
 use super::plan::{OnConflict, Plan};
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
+use crate::readable::{Readable, View};
+use crate::wire::Base64;
 
 const PLANS_MAX: usize = 4;
 
@@ -24,6 +26,15 @@ pub(crate) struct ApplyRequest {
 #[derive(Debug, Deserialize)]
 pub(crate) struct CancelRequest {
     plan: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ImportedRequest {
+    plan: String,
+    /// The name that the key has in the file.
+    key: Base64,
+    #[serde(flatten)]
+    view: View,
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +73,16 @@ impl Plans {
         id
     }
 
+    /// Renders the value that a previewed import would write.
+    pub(crate) fn imported(&self, request: &ImportedRequest) -> Result<Value> {
+        let key = &request.key.0;
+        let value = self.state.lock().previewed.iter().find_map(|(id, plan)| {
+            let file = plan.file.as_ref().filter(|_| *id == request.plan)?;
+            Some(file.entry(key)?.value.clone())
+        });
+        Ok(json!(Readable::new(key, &value.ok_or_else(gone)?, request.view)))
+    }
+
     pub(crate) fn start(&self, request: &ApplyRequest) -> Result<Job> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             Code::Busy
@@ -69,11 +90,7 @@ impl Plans {
         })?;
         let mut state = self.state.lock();
         let index = state.previewed.iter().position(|(id, _)| *id == request.plan);
-        let (id, plan) =
-            index.and_then(|index| state.previewed.remove(index)).ok_or_else(|| {
-                Code::NotFound
-                    .with_message("This preview was applied already or replaced. Make a new one.")
-            })?;
+        let (id, plan) = index.and_then(|index| state.previewed.remove(index)).ok_or_else(gone)?;
         let is_cancelled = Arc::new(AtomicBool::new(false));
         state.last_started = Some((id, Arc::clone(&is_cancelled)));
         let on_conflict = request.on_conflict.unwrap_or(OnConflict::Stop);
@@ -99,4 +116,8 @@ impl Plans {
         let _permit = self.permits.acquire().await;
         self.permits.close();
     }
+}
+
+fn gone() -> Error {
+    Code::NotFound.with_message("This preview was applied already or replaced. Make a new one.")
 }

@@ -65,7 +65,7 @@ impl App {
         Self {
             guard,
             plans: Plans::new(options.report),
-            doctor: Doctor::new(options.anonymous.clone()),
+            doctor: Doctor::new(options.anonymous.clone(), overviews.clone()),
             store,
             overviews,
             traffic,
@@ -116,6 +116,9 @@ pub(super) async fn dispatch(
         "search" => keys::list(store, parse(&body)?, Depth::All).await?,
         "count" => keys::count(store, parse(&body)?).await?,
         "value" => keys::value(store, parse(&body)?).await?,
+        "render" => keys::render(&parse(&body)?),
+        "imported" => app.plans.imported(&parse(&body)?)?,
+        "deleted" => keys::deleted(store, parse(&body)?).await?,
         "history" => keys::history(store, parse(&body)?).await?,
         "recent" => keys::recent(store).await?,
         "put" => keys::put(store, parse(&body)?).await?,

@@ -92,9 +92,13 @@ pub(crate) async fn events(
         .revision
         .filter(|revision| *revision > 0)
         .map_or(0, |revision| revision.saturating_add(1));
+    let cause = || overviews.borrow().as_ref().and_then(|overview| overview.error.clone());
     let watchers = match watch(store, &client, std::slice::from_ref(&span), start_revision).await {
         Err(error) if error.code == Code::Denied => {
             watch(store, &client, &store.readable_spans(&span).await?, start_revision).await?
+        }
+        Err(error) if error.code == Code::Unavailable => {
+            return Err(cause().map_or(error, |cause| Code::Unavailable.with_message(cause)));
         }
         watchers => watchers?,
     };
@@ -106,10 +110,7 @@ pub(crate) async fn events(
     let mut status_ticks = interval(STATUS_INTERVAL);
     flush_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     status_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let status_line = || {
-        let error = overviews.borrow().as_ref().and_then(|overview| overview.error.clone());
-        json!({ "type": "status", "error": error })
-    };
+    let status_line = || json!({ "type": "status", "error": cause() });
     status_ticks.reset();
     sink.line(status_line()).await;
     let mut pending = PendingChanges::default();

@@ -1,4 +1,4 @@
-//! Reads one version of a key.
+//! Reads one version of a key, and renders it.
 
 use bytes::Bytes;
 use client::{EtcdError, KeyValue};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::error::{Code, Result};
-use crate::readable::{self, Readable};
+use crate::readable::{Readable, View};
 use crate::store::Store;
 use crate::wire::{Base64, Key, LeaseId};
 
@@ -14,9 +14,16 @@ use crate::wire::{Base64, Key, LeaseId};
 pub(crate) struct ValueRequest {
     pub(super) key: Base64,
     pub(super) revision: Option<i64>,
-    /// Whether a secret is shown too.
-    #[serde(default)]
-    pub(super) reveal: bool,
+    #[serde(flatten)]
+    pub(super) view: View,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct RenderRequest {
+    key: Base64,
+    value: Base64,
+    #[serde(flatten)]
+    view: View,
 }
 
 /// What is known about a version of a key, without its value.
@@ -88,13 +95,14 @@ async fn find_survivor(store: &Store, key: &Bytes, revision: i64) -> Result<Opti
 }
 
 pub(crate) async fn value(store: &Store, request: ValueRequest) -> Result<Value> {
-    let reveal = request.reveal;
+    let view = request.view;
     let kv = read(store, request).await?;
     let version = Version::from(&kv);
-    let mut readable = readable::render(&kv.value);
-    readable.mark_if_secret(&kv.key, &kv.value);
-    if !reveal {
-        readable.hide_if_secret();
-    }
+    let readable = Readable::new(&kv.key, &kv.value, view);
     Ok(json!(ValueResponse { key: Key(kv.key), version, readable }))
+}
+
+/// Renders a value that is not written yet, as [`value`] would.
+pub(crate) fn render(request: &RenderRequest) -> Value {
+    json!(Readable::new(&request.key.0, &request.value.0, request.view))
 }

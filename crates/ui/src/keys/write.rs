@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::value::{ValueRequest, read};
 use crate::error::{Code, Error, Result};
+use crate::readable::View;
 use crate::store::Store;
 use crate::wire::{Base64, LeaseId};
 
@@ -72,7 +73,7 @@ pub(crate) async fn delete(store: &Store, request: DeleteRequest) -> Result<Valu
 
 pub(crate) async fn restore(store: &Store, request: RestoreRequest) -> Result<Value> {
     let RestoreRequest { key, revision, mod_revision, lease } = request;
-    let old = ValueRequest { key: key.clone(), revision: Some(revision), reveal: true };
+    let old = ValueRequest { key: key.clone(), revision: Some(revision), view: View::default() };
     let old = read(store, old).await?;
     put(store, PutRequest { key, value: Base64(old.value), mod_revision, ttl: None, lease }).await
 }

@@ -3,13 +3,11 @@
 
 use serde::de::IgnoredAny;
 
-use super::CONTENT_BYTES_MAX;
-
 /// Deeper levels are not indented further.
 const INDENT_MAX: usize = 40;
 
 /// Returns the indented text; `None` unless it is an object or an array in JSON.
-pub(super) fn indent(text: &str) -> Option<String> {
+pub(super) fn indent(text: &str, bytes_max: usize) -> Option<String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if !text.trim_start().starts_with(['{', '[']) {
         return None;
@@ -21,7 +19,7 @@ pub(super) fn indent(text: &str) -> Option<String> {
     let mut is_escaped = false;
     let mut just_opened = false;
     for c in text.chars() {
-        if out.len() > CONTENT_BYTES_MAX {
+        if out.len() > bytes_max {
             break;
         }
         if in_string {
@@ -74,6 +72,6 @@ mod tests {
     }
   ]
 }"#;
-        assert_eq!(indent(text).as_deref(), Some(expected));
+        assert_eq!(indent(text, 1000).as_deref(), Some(expected));
     }
 }

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use super::protobuf::{Field, Message};
 use super::schema::{self, Schema, Shape};
-use super::{CONTENT_BYTES_MAX, TypeMeta, as_text};
+use super::{TypeMeta, as_text};
 
 const MAGIC: &[u8] = b"k8s\0";
 /// Messages that are nested deeper are shown as bytes.
@@ -17,45 +17,48 @@ const DEPTH_MAX: usize = 24;
 const TYPE_BYTES_MAX: usize = 512;
 
 /// Returns the object's type and text; `None` if the value is not in Kubernetes' envelope.
-pub(super) fn render(value: &[u8]) -> Option<(TypeMeta, String)> {
+pub(super) fn render(value: &[u8], bytes_max: usize) -> Option<(TypeMeta, String)> {
     let envelope = Message::parse(value.strip_prefix(MAGIC)?)?;
     let types = Message::parse(envelope.bytes(1).filter(|bytes| bytes.len() <= TYPE_BYTES_MAX)?)?;
     let text = |number| as_text(types.bytes(number).unwrap_or_default()).map(str::to_owned);
     let meta = TypeMeta { api_version: text(1)?, kind: text(2)? };
     let api_version = scalar(meta.api_version.as_bytes());
     let kind = scalar(meta.kind.as_bytes());
-    let mut yaml = Yaml(format!("apiVersion: {api_version}\nkind: {kind}"));
+    let mut yaml = Yaml { text: format!("apiVersion: {api_version}\nkind: {kind}"), bytes_max };
     let object = envelope.bytes(2).unwrap_or_default();
     match Message::parse(object) {
         Some(object) => yaml.fields(&object, schema::of_type(&meta.api_version, &meta.kind), 0),
-        None => yaml.0 += &format!("\nraw: {}", scalar(object)),
+        None => yaml.text += &format!("\nraw: {}", scalar(object)),
     }
-    Some((meta, yaml.0 + "\n"))
+    Some((meta, yaml.text + "\n"))
 }
 
-/// The text so far, without the end of its last line.
-struct Yaml(String);
+struct Yaml {
+    /// The text so far, without the end of its last line.
+    text: String,
+    bytes_max: usize,
+}
 
 impl Yaml {
     fn is_full(&self) -> bool {
-        self.0.len() > CONTENT_BYTES_MAX
+        self.text.len() > self.bytes_max
     }
 
     /// Begins an entry of a mapping or a list. The first entry of a list's element shares the line
     /// of its dash.
     fn entry(&mut self, depth: usize, label: &str) {
-        let follows_dash = self.0.ends_with(" -");
+        let follows_dash = self.text.ends_with(" -");
         let _ = match follows_dash {
-            true => write!(self.0, " {label}"),
-            false => write!(self.0, "\n{:1$}{label}", "", depth * 2),
+            true => write!(self.text, " {label}"),
+            false => write!(self.text, "\n{:1$}{label}", "", depth * 2),
         };
     }
 
     fn fields(&mut self, message: &Message<'_>, schema: Schema, depth: usize) {
-        let start = self.0.len();
+        let start = self.text.len();
         self.entries(message, schema, depth);
-        if self.0.len() == start && depth > 0 {
-            self.0 += " {}";
+        if self.text.len() == start && depth > 0 {
+            self.text += " {}";
         }
     }
 
@@ -116,9 +119,11 @@ impl Yaml {
     fn value(&mut self, field: Field<'_>, shape: Shape, depth: usize) {
         let bytes = match (field, shape) {
             (Field::Number(number), Shape::Bool | Shape::Flag) => {
-                return self.0 += &format!(" {}", number != 0);
+                return self.text += &format!(" {}", number != 0);
             }
-            (Field::Number(number), _) => return self.0 += &format!(" {}", number.cast_signed()),
+            (Field::Number(number), _) => {
+                return self.text += &format!(" {}", number.cast_signed());
+            }
             (Field::Bytes(bytes), _) => bytes,
         };
         // Printable bytes can also be a well-formed message, but real messages nearly always have a
@@ -130,7 +135,7 @@ impl Yaml {
         };
         let message = if !is_text && depth < DEPTH_MAX { Message::parse(bytes) } else { None };
         if let Some(rendered) = message.as_ref().and_then(|message| as_scalar(message, shape)) {
-            return self.0 += &format!(" {rendered}");
+            return self.text += &format!(" {rendered}");
         }
         match (message, shape) {
             (Some(message), Shape::Message(schema)) => self.fields(&message, schema, depth),
@@ -149,14 +154,14 @@ impl Yaml {
                 && !text.trim_end().ends_with('-')
         };
         let Some(text) = as_text(bytes).filter(is_block) else {
-            return self.0 += &format!(" {}", scalar(bytes));
+            return self.text += &format!(" {}", scalar(bytes));
         };
-        self.0 += if text.ends_with('\n') { " |" } else { " |-" };
+        self.text += if text.ends_with('\n') { " |" } else { " |-" };
         for line in text.lines() {
             if self.is_full() {
                 return;
             }
-            let _ = write!(self.0, "\n{:1$}{line}", "", depth * 2);
+            let _ = write!(self.text, "\n{:1$}{line}", "", depth * 2);
         }
     }
 }
@@ -269,7 +274,7 @@ binaryData:
     - y
   2: -1
 ";
-        assert_eq!(render(&config_map()).expect("an object").1, expected);
+        assert_eq!(render(&config_map(), 1 << 20).expect("an object").1, expected);
     }
 
     #[test]
@@ -315,13 +320,13 @@ status:
       ready: false
       restartCount: 0
 ";
-        assert_eq!(render(&envelope("Pod", &pod)).expect("an object").1, expected);
+        assert_eq!(render(&envelope("Pod", &pod), 1 << 20).expect("an object").1, expected);
     }
 
     #[test]
     fn depth_is_bounded() {
         let nested = (0..2000).fold(Vec::new(), |inner, _| field(2, inner));
-        let (_, text) = render(&envelope("Widget", &nested)).expect("an object");
+        let (_, text) = render(&envelope("Widget", &nested), 1 << 20).expect("an object");
         assert!(text.lines().count() < 30 && text.contains("!!binary"));
     }
 
@@ -334,7 +339,7 @@ status:
             for _ in 0..3 {
                 value[random.usize(MAGIC.len()..intact.len())] = random.u8(..);
             }
-            let _ = render(&value);
+            let _ = render(&value, 1 << 20);
         }
     }
 }

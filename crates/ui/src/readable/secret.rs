@@ -184,7 +184,7 @@ mod tests {
     use crate::readable::render;
 
     fn is_secret(key: &str, value: &str) -> bool {
-        reason(key.as_bytes(), value.as_bytes(), &render(value.as_bytes())).is_some()
+        reason(key.as_bytes(), value.as_bytes(), &render(value.as_bytes(), 1 << 20)).is_some()
     }
 
     #[test]

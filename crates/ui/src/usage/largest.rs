@@ -19,6 +19,7 @@ impl AddAssign for Sums {
         self.keys += other.keys;
         self.bytes += other.bytes;
         self.writes = self.writes.saturating_add(other.writes);
+        self.written += other.written;
     }
 }
 
@@ -44,8 +45,9 @@ struct Folder {
 impl TopUsage {
     pub(super) fn new(request: &Request) -> Self {
         let rows_max = request.rows.clamp(1, ROWS_MAX);
-        let scores: [fn(Sums) -> u64; 3] =
-            [|sums| sums.bytes, |sums| sums.keys, |sums| sums.writes];
+        let by_writes: fn(Sums) -> u64 =
+            if request.history { |sums| sums.written } else { |sums| sums.writes };
+        let scores: [fn(Sums) -> u64; 3] = [|sums| sums.bytes, |sums| sums.keys, by_writes];
         Self {
             prefix_len: request.prefix.len(),
             max_depth: request.depth.clamp(1, DEPTH_MAX),
@@ -177,7 +179,7 @@ mod tests {
         let mut largest = TopUsage::new(request);
         for (key, size) in keys {
             let bytes = (key.len() + size) as u64;
-            largest.add(key.as_bytes(), Sums { keys: 1, bytes, writes: 2 });
+            largest.add(key.as_bytes(), Sums { keys: 1, bytes, writes: 2, written: 3 });
             assert!(largest.rankings.iter().all(|ranking| ranking.rows.len() <= request.rows));
         }
         largest.finish()
@@ -196,7 +198,7 @@ mod tests {
         let keys = keys.map(|(key, size)| (key.to_owned(), size)).into();
         let (total, [rows, ..]) =
             measure(&keys, &Request { prefix: "".into(), depth: 9, rows: 6, history: false });
-        assert_eq!(total, Sums { keys: 5, bytes: 250, writes: 10 });
+        assert_eq!(total, Sums { keys: 5, bytes: 250, writes: 10, written: 15 });
         assert_eq!(
             lines(&rows),
             ["/r/ 250", " /r/c/d/ 120", "  /r/c/d/2 70", "  /r/c/d/1 50", " /r/b 100", " /r/a/ 30"]

@@ -1,15 +1,17 @@
-//! Counts the writes in the history, which includes those of keys that no longer exist.
+//! Sums up the writes in the history, which includes those of keys that no longer exist.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use client::KeyValue;
 
+use super::Sums;
 use crate::error::{Code, Result};
 use crate::store::{Changes, KeySpan, Store};
 
 /// The memory for the counters. Each takes its key's name, and about [`COUNTER_BYTES`].
 const BYTES_MAX: usize = 1 << 30;
-const COUNTER_BYTES: usize = 100;
+const COUNTER_BYTES: usize = 150;
 /// The number of events between two reports of progress.
 const PROGRESS_EVENTS: u64 = 1000;
 
@@ -18,7 +20,7 @@ const PROGRESS_EVENTS: u64 = 1000;
 pub(super) struct Writes {
     /// The first revision that was counted.
     pub(super) since: i64,
-    by_key: BTreeMap<Bytes, u64>,
+    by_key: BTreeMap<Bytes, Sums>,
     bytes: usize,
 }
 
@@ -38,7 +40,7 @@ impl Writes {
                     progress(event.kv().mod_revision);
                 }
                 events += 1;
-                writes.add(&event.kv().key)
+                writes.add(event.kv())
             };
             let since = store.replay(span, 1..=revision, Changes::All, add).await?;
             writes.since = writes.since.max(since);
@@ -46,9 +48,11 @@ impl Writes {
         Ok(writes)
     }
 
-    fn add(&mut self, key: &[u8]) -> Result<()> {
-        if let Some(count) = self.by_key.get_mut(key) {
-            *count += 1;
+    fn add(&mut self, KeyValue { key, value, .. }: &KeyValue) -> Result<()> {
+        let written = (key.len() + value.len()) as u64;
+        let write = Sums { writes: 1, written, ..Sums::default() };
+        if let Some(sums) = self.by_key.get_mut(key) {
+            *sums += write;
             return Ok(());
         }
         self.bytes += key.len() + COUNTER_BYTES;
@@ -58,17 +62,17 @@ impl Writes {
             ));
         }
         // The copy frees the response, whose buffer the key shares with the values.
-        self.by_key.insert(Bytes::copy_from_slice(key), 1);
+        self.by_key.insert(Bytes::copy_from_slice(key), write);
         Ok(())
     }
 
     /// Removes a key, and returns its writes.
-    pub(super) fn take(&mut self, key: &[u8]) -> u64 {
-        self.by_key.remove(key).unwrap_or(0)
+    pub(super) fn take(&mut self, key: &[u8]) -> Sums {
+        self.by_key.remove(key).unwrap_or_default()
     }
 
     /// Removes the first key, unless it is at or after `end`.
-    pub(super) fn take_first_before(&mut self, end: Option<&Bytes>) -> Option<(Bytes, u64)> {
+    pub(super) fn take_first_before(&mut self, end: Option<&Bytes>) -> Option<(Bytes, Sums)> {
         let first = self.by_key.first_entry()?;
         if end.is_none_or(|end| first.key() < end) { Some(first.remove_entry()) } else { None }
     }

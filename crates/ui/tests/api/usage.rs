@@ -14,7 +14,10 @@ fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
             client.put("/big", vec![0; 100_000]).await.expect("a put");
         }
         let usage = ui_server.call("usage", json!({ "prefix": b64("/"), "depth": 1 })).await;
-        assert_eq!(usage["total"], json!({ "keys": 11, "bytes": 100_134, "writes": 34 }));
+        assert_eq!(
+            usage["total"],
+            json!({ "keys": 11, "bytes": 100_134, "writes": 34, "written": 0 })
+        );
         assert_eq!(field_of_each(&usage["by_bytes"], "bytes"), json!([100_004, 130]));
         assert_eq!(field_of_each(&usage["by_keys"], "text"), json!(["/small/", "/big"]));
         assert_eq!(field_of_each(&usage["by_writes"], "writes"), json!([24, 10]));
@@ -62,6 +65,18 @@ fn the_writes_in_the_history_include_deleted_keys_and_no_compacted_ones() {
         assert_eq!(by_writes("writes"), json!([20, 11, 10, 1]));
         assert_eq!(by_writes("keys"), json!([0, 9, 10, 1]));
         assert_eq!(usage["writes_since"], compacted);
+    });
+}
+
+#[test]
+fn the_history_is_ranked_by_its_bytes() {
+    run_with_ui(async |ui_server, client| {
+        fill(&client, "/many/", 50).await;
+        client.put("/queue/a", vec![0; 100_000]).await.expect("a put");
+        client.delete("/queue/a").await.expect("a deletion");
+        let request = json!({ "prefix": b64("/"), "depth": 1, "limit": 1, "history": true });
+        let first = &ui_server.call("usage", request).await["by_writes"][0];
+        assert_eq!((&first["text"], &first["written"]), (&json!("/queue/"), &json!(100_016)));
     });
 }
 

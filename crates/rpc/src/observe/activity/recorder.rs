@@ -282,7 +282,9 @@ impl Recorder {
         } else {
             self.samplers[cost(call.rpc) as usize].sample(|| self.activity.time(now))
         };
-        let is_slow = request.is_counted && service_time > self.slow_threshold;
+        // Without a quorum, clients repeat their logins, which would displace all other requests.
+        let is_failed_login = call.rpc == Rpc::Authenticate && result.is_err();
+        let is_slow = request.is_counted && service_time > self.slow_threshold && !is_failed_login;
         if weight.is_some() || is_slow || request.is_logged {
             let user = request.user.take().or_else(user);
             let request = request.with_message(request.message.as_ref(), user);
