@@ -93,6 +93,12 @@ const cases = {
     await tab.reads(tab.dialog, 'in the meantime');
     await tab.lists(tab.dialog.locator('del'), ['  "first": "theirs",', '  "second": "old"']);
     await tab.confirm('Save anyway');
+    await etcd.put('/large-conflict/a', `${filler} theirs ${filler}`);
+    await tab.reads(tab.detail, /Version4/);
+    await tab.press('Edit');
+    await tab.upload('File', `${filler} mine ${filler}`);
+    await tab.lists(tab.dialog.locator('mark'), ['theirs', 'mine']);
+    await tab.confirm('Cancel');
   },
 
   async 'a conflict with a secret is shown on request'({ etcd, tab, link }) {

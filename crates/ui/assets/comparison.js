@@ -1,13 +1,15 @@
 // Shows the differences between two values: the changed lines, with a few unchanged lines around
 // them.
 
-import { diffLines } from './diff.js';
+import { commonEnds, diffLines } from './diff.js';
 import { h } from './dom.js';
 import { plural, visible } from './format.js';
 import { gutter, highlight, listing, pieces, splitLines } from './highlight.js';
 import { note, secretNote } from './widgets.js';
 
 const CONTEXT = 3;
+// The unchanged characters that are shown of a long line, and on each side of a change within it.
+const CONTEXT_LENGTH = 300;
 const TAGS = { same: 'code', removed: 'del', added: 'ins' };
 
 // Compares two values, each with `content`, `kind` and `cut` as the route `value` returns them. If
@@ -32,7 +34,7 @@ export function compareValues(old, now, reveal) {
   pairUp(rows);
   return [
     isCut && note('plain', 'Only the beginnings of these large values are compared.'),
-    listing('Comparison', fold(rows).flatMap(pieces), (row) => draw(row, now.kind)),
+    listing('Comparison', fold(rows).map(abridge).flatMap(pieces), (row) => draw(row, now.kind)),
   ];
 }
 
@@ -68,6 +70,20 @@ function fold(rows) {
   return shown;
 }
 
+// Leaves out the unchanged parts of a long line, which would push the changes out of sight.
+function abridge(row) {
+  const { text, partner, change } = row;
+  if (text.length <= 3 * CONTEXT_LENGTH) return row;
+  if (change === 'same') return { ...row, text: `${text.slice(0, CONTEXT_LENGTH)}…` };
+  if (partner === undefined) return row;
+  const [head, tail] = commonEnds(text, partner).map((count) => count - CONTEXT_LENGTH);
+  const middle = (line) =>
+    (head > 0 ? '…' : '') +
+    line.slice(Math.max(0, head), line.length - Math.max(0, tail)) +
+    (tail > 0 ? '…' : '');
+  return { ...row, text: middle(text), partner: middle(partner) };
+}
+
 function draw(row, kind) {
   if (row.folded) return h('div.line.folded', null, plural(row.folded, 'unchanged line'));
   const content =
@@ -84,10 +100,7 @@ function draw(row, kind) {
 // Marks the words of `text` between the beginning and the end that it shares with `partner`.
 function markChange(text, partner) {
   const [mine, theirs] = [text, partner].map((line) => line.match(/\w+|./gsu) ?? []);
-  const shorter = Math.min(mine.length, theirs.length);
-  let [head, tail] = [0, 0];
-  while (head < shorter && mine[head] === theirs[head]) head += 1;
-  while (head + tail < shorter && mine.at(-1 - tail) === theirs.at(-1 - tail)) tail += 1;
+  const [head, tail] = commonEnds(mine, theirs);
   const part = (from, to) => visible(mine.slice(from, to).join(''));
   return [part(0, head), h('mark', null, part(head, mine.length - tail)), part(mine.length - tail)];
 }

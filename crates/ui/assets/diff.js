@@ -4,14 +4,20 @@
 // memory.
 const EDITS_MAX = 1000;
 
+// The lengths of the beginning and of the end that two lists or strings share.
+export function commonEnds(a, b) {
+  const shorter = Math.min(a.length, b.length);
+  let [head, tail] = [0, 0];
+  while (head < shorter && a[head] === b[head]) head += 1;
+  while (head + tail < shorter && a.at(-1 - tail) === b.at(-1 - tail)) tail += 1;
+  return [head, tail];
+}
+
 // Returns the lines of both lists in order, each as `{ change, text, before, after }`. `change` is
 // `same`, `removed` or `added`; `before` and `after` are the line's numbers in the lists that have
 // it.
 export function diffLines(old, now) {
-  const shorter = Math.min(old.length, now.length);
-  let [head, tail] = [0, 0];
-  while (head < shorter && old[head] === now[head]) head += 1;
-  while (head + tail < shorter && old.at(-1 - tail) === now.at(-1 - tail)) tail += 1;
+  const [head, tail] = commonEnds(old, now);
   const [a, b] = [old.slice(head, old.length - tail), now.slice(head, now.length - tail)];
   const middle = shortestEdit(a, b) ?? [...a.map(() => 'removed'), ...b.map(() => 'added')];
   let [before, after] = [0, 0];

@@ -586,7 +586,9 @@ fn space_checks_use_the_quota_and_the_free_space() {
 
 #[test]
 fn the_forecast_uses_a_longer_observation_of_the_caller() {
-    let state = with_third_member(|_| {});
+    let state = with_third_member(|observation| {
+        observation.last.metrics = parse_metrics("etcd_debugging_mvcc_compact_revision 0");
+    });
     let mut history = crate::SizeHistory::default();
     for second in [0, 30, 60] {
         history.add(crate::Size { time: second as f64, size: 0, in_use: second * MIB / 4 });
