@@ -4,7 +4,8 @@
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const path = require('node:path');
-const { chromium, firefox } = require('playwright-core');
+const { chromium } = require('playwright-core');
+const puppeteer = require('puppeteer-core');
 const { PATIENCE, eventually } = require('./servers');
 
 function find(program) {
@@ -12,8 +13,8 @@ function find(program) {
   return file ?? assert.fail(`${program} is not on PATH`);
 }
 
-// This channel drives an unpatched Firefox, through WebDriver BiDi.
-const launchFirefox = () => firefox.launch({ channel: 'moz-firefox', executablePath: find('firefox-esr') });
+// Playwright needs a Firefox of its own, so Puppeteer drives Debian's.
+const launchFirefox = () => puppeteer.launch({ browser: 'firefox', executablePath: find('firefox-esr'), timeout: PATIENCE });
 
 function launch() {
   const args = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];

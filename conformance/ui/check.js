@@ -12,9 +12,6 @@ const { Proxy } = require('./proxy');
 const { runEtcdctl, startCluster, startSecureMember, startUi } = require('./servers');
 
 const GROUPS = ['shell', 'keys', 'editor', 'conflicts', 'history', 'secrets', 'folders', 'cluster', 'health', 'liveness', 'users', 'usage', 'bad-input', 'accessibility'];
-// Firefox has no command to emulate media features.
-const NO_EMULATION = { colorScheme: null, contrast: null, forcedColors: null, reducedMotion: null };
-
 async function main([server, etcdctl, folder, portList, only = '']) {
   const ports = portList.split(',').map(Number);
   const [[etcd], browser] = await Promise.all([startCluster(server, folder, ports.slice(0, 2)), launch()]);
@@ -39,17 +36,20 @@ async function main([server, etcdctl, folder, portList, only = '']) {
     const proxy = async (member) => keep(await Proxy.start(member.url));
     const secureMember = async () => keep(await startSecureMember(server, path.join(folder, `case-${index}`), ports.slice(2), certificates));
     const others = [];
-    const openTab = async (of, end, options) => {
-      const other = await Tab.open(of, options);
+    const secondTab = async () => {
+      const other = await Tab.open(browser);
       others.push(other);
-      keep({ kill: () => (end ?? other).close() });
+      keep({ kill: () => other.close() });
       return other;
     };
-    const secondTab = () => openTab(browser);
-    const firefoxTab = () => launchFirefox().then((firefox) => openTab(firefox, firefox, NO_EMULATION));
+    const firefoxPage = async () => {
+      const firefox = await launchFirefox();
+      keep({ kill: () => firefox.close() });
+      return firefox.newPage();
+    };
     const begun = Date.now();
     try {
-      await run({ etcd, tab, link: ui.link, cluster, proxy, secureMember, certificates, ctl, secondTab, firefoxTab, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
+      await run({ etcd, tab, link: ui.link, cluster, proxy, secureMember, certificates, ctl, secondTab, firefoxPage, ui: async (members, flags) => keep(await startUi(etcdctl, members, flags)) });
       assert.deepEqual([tab, ...others].flatMap(({ problems }) => problems), []);
       console.log(`ok ${name}: ${Date.now() - begun} ms`);
       totals.passed += 1;

@@ -3,40 +3,58 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const { PATIENCE, eventually } = require('../servers');
 
 /**
  * @typedef {InstanceType<typeof import('../browser').Tab> & Record<'page' | 'detail' | 'dialog', any>} Tab
  * @typedef {InstanceType<typeof import('../servers').Member>} Member
- * @typedef {{ etcd: Member, tab: Tab, link: string, firefoxTab: () => Promise<Tab> }} Fixtures
+ * @typedef {{ etcd: Member, tab: Tab, link: string, firefoxPage: () => Promise<any> }} Fixtures
  */
 
-/** @type {(etcd: Member, tab: Tab, link: string) => Promise<void>} */
-async function checkLineEndings(etcd, tab, link) {
-  await tab.use(link);
-  for (const [index, value] of ['a\nb\n', 'a\r\nb\r\n', '\na\n\n', '\ufeffa\r\nb', '\ufeff{"a":1}', '{\r\n "a": 1\r\n}\r\n'].entries()) {
-    const key = `/endings/${index}`;
-    await etcd.put(key, value);
-    await tab.show(key);
-    await tab.press('Edit');
-    const editor = tab.role('textbox', 'Value');
-    await editor.fill((await editor.inputValue()).replace('a', 'c'));
-    assert.doesNotMatch(await tab.dialog.textContent(), /not valid JSON/);
-    await tab.confirm('Save');
-    assert.deepEqual(await etcd.get(key), Buffer.from(value.replace('a', 'c')));
+// Types at the beginning of each value. `page` is one of Playwright or of Puppeteer.
+/** @type {(etcd: Member, page: any, link: string, folder: string) => Promise<void>} */
+async function checkLineEndings(etcd, page, link, folder) {
+  /** @type {(condition: (text: string) => unknown, text?: string) => Promise<void>} */
+  const until = (condition, text = '') => eventually(async () => assert.ok(await page.evaluate(condition, text), String(condition)));
+  /** @type {(label: string) => Promise<void>} */
+  async function press(label) {
+    const selector = label === 'Save' ? 'dialog [type=submit]' : `[data-id="${label}"]`;
+    await page.waitForSelector(selector);
+    await page.click(selector);
   }
-  await etcd.put('/endings/mixed', 'a\r\nb\n');
-  await tab.show('/endings/mixed');
-  await tab.press('Edit');
-  await tab.reads(tab.dialog, 'mixed line endings');
-  await tab.confirm('Cancel');
+  /** @type {(name: string, value: string) => Promise<void>} */
+  async function edit(name, value) {
+    await etcd.put(folder + name, value);
+    await page.evaluate(`location.hash = '#/keys?key=${folder}${name}'`);
+    await until((text) => document.querySelector('h1')?.textContent === text, name);
+    await press('Edit');
+  }
+  page.setDefaultTimeout(PATIENCE);
+  await page.goto('about:blank');
+  await page.goto(link);
+  await page.waitForSelector('h1');
+  const values = ['a\nb\n', 'a\r\nb\r\n', '\na\n\n', '\ufeffa\r\nb', '\ufeff{\n "a": 1\n}', '{\r\n "a": 1\r\n}\r\n'];
+  for (const [index, value] of values.entries()) {
+    await edit(String(index), value);
+    await page.$eval('textarea', (/** @type {HTMLTextAreaElement} */ area) => area.setSelectionRange(0, 0));
+    await page.keyboard.press('Enter');
+    assert.equal(await page.$eval('dialog [role=status]', (/** @type {Element} */ hint) => hint.textContent), '');
+    await press('Save');
+    await until(() => !document.querySelector('dialog'));
+    const ending = value.includes('\r') ? '\r\n' : '\n';
+    assert.deepEqual(await etcd.get(folder + index), Buffer.from(value.replace(/^\ufeff?/, `$&${ending}`)));
+  }
+  await edit('mixed', 'a\r\nb\n');
+  await until((text) => document.querySelector('dialog')?.textContent?.includes(text), 'mixed line endings');
+  await press('Cancel');
 }
 
 /** @type {Record<string, (fixtures: Fixtures) => Promise<void>>} */
 const cases = {
-  'line endings and byte order marks are kept in Chromium': ({ etcd, tab, link }) => checkLineEndings(etcd, tab, link),
+  'line endings and byte order marks are kept in Chromium': ({ etcd, tab, link }) => checkLineEndings(etcd, tab.page, link, '/chromium/'),
 
-  async 'line endings and byte order marks are kept in Firefox'({ etcd, firefoxTab, link }) {
-    await checkLineEndings(etcd, await firefoxTab(), link);
+  async 'line endings and byte order marks are kept in Firefox'({ etcd, firefoxPage, link }) {
+    await checkLineEndings(etcd, await firefoxPage(), link, '/firefox/');
   },
 
   async 'invalid JSON is saved as it is shown, and nothing is typed during a save'({ etcd, tab, link }) {
