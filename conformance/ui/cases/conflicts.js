@@ -86,6 +86,8 @@ const cases = {
     await tab.download('Download');
     await tab.confirm('Cancel');
     await etcd.put('/large-conflict/a', json('theirs', 'old', filler));
+    // A new tab has nothing in its own storage.
+    await tab.page.evaluate(() => Object.keys(sessionStorage).filter((name) => name !== 'token').forEach((name) => sessionStorage.removeItem(name)));
     await tab.reads(tab.detail, /Version2/);
     await tab.press('Edit');
     await tab.upload('File', json('old', 'mine', filler));

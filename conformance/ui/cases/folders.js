@@ -188,6 +188,7 @@ module.exports = {
     await tab.upload('Exported file', file);
     await tab.press('Preview');
     await tab.lists(tab.role('table', 'Conflicts').getByRole('cell'), ['/again/changed']);
+    await tab.reads(tab.dialog, 'deleted since the export: 1 key');
     assert.ok(await tab.role('button', 'Import 3 keys').isDisabled());
     await tab.role('radio', 'Keep their current values').check();
     await finish(tab, 'Import 2 keys');

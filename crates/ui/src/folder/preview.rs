@@ -120,6 +120,13 @@ fn notes(plan: &Plan) -> Vec<String> {
         let conflicts = keys(plan.counts.conflict);
         notes.push(format!("Already in the target with another value or lease: {conflicts}."));
     }
+    let is_reimport = plan.file.is_some() && plan.target.as_ref() == Some(&plan.source);
+    if is_reimport && plan.counts.create > 0 {
+        let created = keys(plan.counts.create);
+        notes.push(format!(
+            "Missing here, and perhaps deleted since the export: {created}. The import creates them."
+        ));
+    }
     let leased =
         plan.file.iter().flat_map(|file| &file.entries).filter(|entry| entry.has_lease).count();
     if leased > 0 {
