@@ -183,6 +183,10 @@ pub struct Applier {
     next_request_id: u64,
     /// The snapshot that is about to replace all state, and the inputs to handle afterwards.
     pending_install: Option<PendingInstall>,
+    /// The last [`Input::Synced`].
+    synced_index: u64,
+    /// The frozen batch while it has entries beyond that, and the index of its last one.
+    held_batch: Option<(u64, backend::Batch)>,
     /// Whether the next snapshot is due regardless of the number of entries.
     is_snapshot_forced: bool,
 }
@@ -297,6 +301,7 @@ impl Applier {
                 self.space.count_entry_bytes(&entries);
                 self.apply_all(&entries, now, out, observer);
             }
+            Input::Synced(index) => self.handle_synced(index, out),
             Input::Command { token, command } => self.handle_command(token, command, now, out),
             Input::LeasesDue(due_leases) => self.encode_lease_requests(&due_leases, out),
             Input::Committed(commit) => {
@@ -314,6 +319,8 @@ impl Applier {
                 self.handle_leader_change(term, leader, now, out);
             }
             Input::Install(snapshot) => {
+                // The WAL has the snapshot, and so all that was before it.
+                self.handle_synced(self.synced_index.max(snapshot.metadata.index), out);
                 self.complete_deletion(out);
                 self.pending_install =
                     Some(PendingInstall { snapshot: snapshot.clone(), queued_inputs: Vec::new() });
@@ -328,9 +335,32 @@ impl Applier {
                 self.space.disk = if is_auto_free_enabled { Some(disk) } else { None };
             }
             Input::OtherDisks(responses) => self.space.handle_disk_reports(&responses),
-            Input::Stop => self.complete_deletion(out),
+            Input::Stop => {
+                self.handle_synced(u64::MAX, out);
+                self.complete_deletion(out);
+            }
         }
         self.flush_commits(now, out);
+    }
+
+    fn handle_synced(&mut self, index: u64, out: &mut Output) {
+        self.synced_index = index;
+        if let Some((_, batch)) = self.held_batch.take_if(|(last, _)| *last <= index) {
+            out.commit = Some(batch);
+        }
+    }
+
+    /// Passes a frozen batch on, unless the database file would get ahead of the WAL. Delaying the
+    /// freeze instead would not do: under load, the open batch always has an unsynced entry.
+    fn submit_batch(&mut self, batch: backend::Batch, out: &mut Output) {
+        let last = self.applied.index;
+        self.commit_waiters.handle_frozen(last);
+        if last <= self.synced_index || known_bug!("database-ahead-of-wal") {
+            out.commit = Some(batch);
+        } else {
+            self.held_batch = Some((last, batch));
+            out.awaits_sync = Some(last);
+        }
     }
 
     fn reconfigure(&mut self, settings: &Settings, now: Duration) {
@@ -520,14 +550,16 @@ impl Applier {
         }
         if self.backend.wants_commit(now) || self.commit_waiters.is_waiting() {
             if let Some(batch) = self.backend.freeze() {
-                self.commit_waiters.handle_frozen(self.applied.index);
-                out.commit = Some(batch);
+                self.submit_batch(batch, out);
             } else if !self.commit_waiters.is_frozen() {
                 self.commit_waiters.mark_durable(self.applied.index);
                 self.complete_durable_waiters(out);
             }
         }
-        self.commit_waiters.start_defragment(out);
+        // A defragmentation must follow the frozen batch.
+        if self.held_batch.is_none() {
+            self.commit_waiters.start_defragment(out);
+        }
     }
 
     fn complete_durable_waiters(&mut self, out: &mut Output) {

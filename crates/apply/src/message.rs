@@ -12,6 +12,9 @@ use crate::compatibility::Draft;
 pub enum Input {
     /// Committed entries, in log order, each exactly once.
     Entries(Vec<raft::Entry>),
+    /// Entries after this index may be missing from the WAL after a crash, so the database file must
+    /// not get them yet. It is `u64::MAX` at first, and may fall before further entries.
+    Synced(u64),
     /// A request from the RPC layer for this member's state. `token` is returned with the
     /// [`Answer`].
     Command {
@@ -46,7 +49,7 @@ pub enum Input {
     Disk(crate::DiskSpace),
     /// The responses of the other voters, by their IDs; see [`crate::DefragState::asks_for_room`].
     OtherDisks(BTreeMap<u64, crate::SlotAnswer>),
-    /// No more entries will be applied; see [`crate::Applier::close`].
+    /// The WAL is closed, and no more entries will be applied; see [`crate::Applier::close`].
     Stop,
 }
 
@@ -170,6 +173,8 @@ pub struct Output {
     pub snapshot: Option<raft::Snapshot>,
     /// A frozen batch that the commit thread must write.
     pub commit: Option<backend::Batch>,
+    /// A frozen batch is held until an [`Input::Synced`] reaches this index.
+    pub awaits_sync: Option<u64>,
     /// Finished compactions.
     pub compacted: Vec<Compacted>,
     /// The TTLs of newly granted leases, in seconds.

@@ -34,6 +34,8 @@ pub(crate) struct RaftLog<S> {
     applying_size: u64,
     /// Whether no more entries are passed to the application until some are applied.
     applying_paused: bool,
+    /// Committed entries up to this index are passed to the application before they are stable.
+    pub(crate) unstable_apply_limit: u64,
 }
 
 impl<S: Storage> RaftLog<S> {
@@ -54,6 +56,7 @@ impl<S: Storage> RaftLog<S> {
             applying_size_max: applying_size_max.max(1),
             applying_size: 0,
             applying_paused: false,
+            unstable_apply_limit: 0,
         }
     }
 
@@ -65,6 +68,11 @@ impl<S: Storage> RaftLog<S> {
 
     pub(crate) fn last_index(&self) -> u64 {
         self.unstable.last_index().unwrap_or_else(|| self.storage.last_index())
+    }
+
+    /// The index before the first entry that is not stable.
+    pub(crate) const fn before_unstable(&self) -> u64 {
+        self.unstable.offset - 1
     }
 
     /// Returns the term of the entry at `index`; also works for the entry before the first.
@@ -267,7 +275,10 @@ impl<S: Storage> RaftLog<S> {
     }
 
     fn appliable_index(&self, allow_unstable: bool) -> u64 {
-        if allow_unstable { self.committed } else { self.committed.min(self.unstable.offset - 1) }
+        if allow_unstable {
+            return self.committed;
+        }
+        self.committed.min(self.before_unstable().max(self.unstable_apply_limit))
     }
 
     pub(crate) fn has_next_committed_entries(&self, allow_unstable: bool) -> bool {

@@ -89,6 +89,7 @@ impl ApplyNotifications {
         if out.snapshot.is_some() {
             self.snapshot = out.snapshot.take();
         }
+        self.requests.extend(out.awaits_sync.take().map(Event::AwaitsSync));
         for (term, data) in out.leader_proposals.drain(..) {
             self.requests.push_back(Event::ProposeAsLeader { term, data: vec![data] });
         }

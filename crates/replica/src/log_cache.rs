@@ -123,7 +123,7 @@ impl LogCache {
         is_newer
     }
 
-    /// Counts the next committed entries. They are in the WAL already.
+    /// Counts the next committed entries. They have been submitted to the WAL.
     pub(crate) fn commit(&mut self, entries: &[Entry]) {
         for entry in entries {
             if self.term_starts.back().is_some_and(|last| last.term != entry.term) {

@@ -85,6 +85,8 @@ pub enum Event {
     },
     /// The disk thread has finished a [`Persist`]; these are its responses, unchanged.
     Persisted(Vec<raft::Message>),
+    /// Apply holds a batch until an [`Effect::Synced`] reaches this index.
+    AwaitsSync(u64),
     /// Entries up to `index` are applied.
     Applied {
         /// The last applied index.
@@ -169,6 +171,8 @@ pub enum Effect {
     Persist(Persist),
     /// Apply these committed entries.
     Apply(Vec<raft::Entry>),
+    /// Pass this on as [`apply::Input::Synced`].
+    Synced(u64),
     /// Send a message to another member. If this is not possible, drop it and report
     /// [`Event::Unreachable`].
     Send(raft::Message),

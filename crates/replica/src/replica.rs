@@ -3,6 +3,7 @@
 mod back_pressure;
 mod black_holes;
 mod catch_up;
+mod early_apply;
 mod identity;
 mod leadership;
 mod leases;
@@ -42,6 +43,7 @@ use crate::wal_writes::PendingWalWrites;
 
 use back_pressure::FORWARDED_PROPOSAL_ID;
 use black_holes::Abdication;
+use early_apply::EarlyApply;
 use leadership::{Candidacy, Leadership};
 use log::{AppendAck, LeaderAck};
 use placement::Placement;
@@ -89,6 +91,7 @@ pub struct Replica {
     terms: Terms,
     leaders_users: LeadersUsers,
     wal_writes: PendingWalWrites,
+    early_apply: EarlyApply,
     /// Set with [`Options::log_bytes`].
     backlog: Option<Backlog>,
     held_appends: HeldAppends,
@@ -256,6 +259,7 @@ impl Replica {
             Event::LeaseRequests(requests) => self.handle_lease_requests(requests),
             Event::ProposeConfChange(proposal) => self.propose_conf_change(proposal, out),
             Event::Persisted(responses) => self.handle_persisted(responses, out),
+            Event::AwaitsSync(index) => self.early_apply.await_sync(index),
             Event::Applied { index, conf_changes, snapshot } => {
                 self.handle_applied(index, &conf_changes, snapshot, out);
             }
@@ -415,6 +419,7 @@ impl Replica {
         }
         self.propose_pending_conf_changes(out);
         self.issue_reads(out);
+        self.limit_early_apply();
         while self.node.has_ready() {
             let ready = self.node.ready();
             for state in ready.read_states {
@@ -435,7 +440,9 @@ impl Replica {
                 self.route(message, out);
             }
             self.update_leadership(out);
+            self.limit_early_apply();
         }
+        self.early_apply.report_awaited(out);
         if self.forwarded.has_probe_response(|| self.last_submitted_index()) {
             self.report_in_doubt(out);
         }
@@ -495,6 +502,7 @@ impl Replica {
                     }
                 }
                 self.node.storage_mut().commit(&message.entries);
+                self.early_apply.record_committed(last, self.node.stable_index(), out);
                 out.push(Effect::Apply(message.entries));
             }
             _ if message.msg_type == MessageType::Snap => {
@@ -558,7 +566,7 @@ impl Replica {
         while let Some(response) = self.apply_progress.finish(index) {
             let _ = self.node.step_local(response);
         }
-        self.node.storage_mut().evict(index);
+        self.node.storage_mut().evict(index.min(self.early_apply.synced()));
         if let Some(snapshot) = snapshot {
             self.compact_log(snapshot, out);
         }

@@ -90,6 +90,8 @@ impl Applier {
             want_prev: hub.want_prev(),
             commit_waiters: CommitWaiters::new(index),
             stats: Stats::default(),
+            synced_index: u64::MAX,
+            held_batch: None,
             side_effect: None,
             deferred_ranges: None,
             deletion: None,

@@ -10,6 +10,20 @@ use crate::pb::{HardState, Message, MessageType};
 use crate::storage::Storage;
 
 impl<S: Storage> RawNode<S> {
+    /// The index before the first entry whose write is not acknowledged. It may be that of a
+    /// snapshot which is not stored yet.
+    pub const fn stable_index(&self) -> u64 {
+        self.raft.log.before_unstable()
+    }
+
+    /// With `async_storage_writes`, lets committed entries up to `index` be applied while this
+    /// member is still writing them. They are stable on a quorum, but a crash may take them from
+    /// this member's log. So its state machine must not store them before they are stable here.
+    // DIFF(etcd): etcd's library applies only stable entries with asynchronous writes.
+    pub const fn apply_unstable_up_to(&mut self, index: u64) {
+        self.raft.log.unstable_apply_limit = index;
+    }
+
     #[cold]
     pub(super) fn has_ready_without_writes(&self) -> bool {
         !self.raft.outbox.msgs.is_empty()

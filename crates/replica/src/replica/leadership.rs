@@ -73,8 +73,8 @@ impl Replica {
     }
 
     /// Whether the other members have committed entries without this leader's disk, and so can
-    /// continue without it. A leader applies an entry, and responds to its client, only after
-    /// persisting the entry itself.
+    /// continue without it. A leader with a stalled disk applies nothing, and so responds to no
+    /// client.
     // DIFF(etcd): in etcd, it stays the leader, and clients get no responses.
     pub(super) fn detect_stalled_disk(&self) -> Option<Reason> {
         let persisted = self.node.progress().get(self.options.id)?.match_index;

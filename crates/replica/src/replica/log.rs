@@ -55,6 +55,7 @@ impl Replica {
         if response.msg_type != MessageType::StorageAppendResp || response.snapshot.is_some() {
             return true;
         }
+        self.early_apply.record_synced(response.index);
         let acknowledged = AppendAck { term: response.term, last: response.entry_id() };
         let before = std::mem::replace(&mut self.last_append_ack, acknowledged);
         before != acknowledged
@@ -73,6 +74,7 @@ impl Replica {
             out.push(Effect::InDoubt(self.forwarded.clear()));
         }
         self.node.storage_mut().append(&message.entries);
+        self.early_apply.record_submitted(&message.entries);
         if let Some(check) = &mut self.identity {
             check.record_appended(&message.entries);
         }

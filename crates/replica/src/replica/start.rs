@@ -10,6 +10,7 @@ use raft::{
 };
 
 use super::Replica;
+use super::early_apply::EarlyApply;
 use super::leadership::Leadership;
 use super::log::{AppendAck, LeaderAck};
 use super::placement::Placement;
@@ -167,6 +168,7 @@ impl Replica {
             terms,
             leaders_users: LeadersUsers::default(),
             wal_writes: PendingWalWrites::default(),
+            early_apply: EarlyApply::default(),
             backlog,
             held_appends: HeldAppends::default(),
             links: Links::new(options.election_ticks),

@@ -3,6 +3,7 @@
 mod back_pressure;
 mod black_holes;
 mod catch_up;
+mod early_apply;
 mod early_change;
 mod elections;
 mod forwarding;

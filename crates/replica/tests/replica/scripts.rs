@@ -167,6 +167,9 @@ impl Member {
                 let _ = write!(text, "role term={term} leader={leader} is_leader={is_leader}");
             }
             Effect::ReadLog { lookup, .. } => panic!("no script has long entries: {lookup:?}"),
+            Effect::Synced(index) => {
+                let _ = write!(text, "synced {index}");
+            }
             Effect::Retain(_) => text.push_str("retain"),
             Effect::SaveSnapshot(snapshot) => {
                 let _ = write!(text, "save snapshot {}", snapshot.metadata.index);

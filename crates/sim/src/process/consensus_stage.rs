@@ -81,6 +81,7 @@ impl Process {
                 observer.on_commit(self.id, &entries);
                 self.inputs.push_back(Input::Entries(entries));
             }
+            Effect::Synced(index) => self.inputs.push_back(Input::Synced(index)),
             Effect::Send(message) => {
                 observer.on_send(self.id, &message);
                 observer

@@ -22,7 +22,16 @@ impl Process {
     /// # Errors
     /// If a commit fails.
     pub fn stop(&mut self, now: Duration, observer: &mut Observer) -> Result<(), Exit> {
+        while self.has_work(Stage::Disk) {
+            self.run_writer(Stage::Disk, self.disk_queue.len(), now, observer)?;
+        }
+        if !self.disk_queue.is_empty() {
+            // The WAL waits for disk space until the supervisor kills the process.
+            return Ok(());
+        }
         let mut output = apply::Output::default();
+        self.applier.handle(Input::Stop, now, &mut output);
+        self.submit_to_commit(&mut output);
         loop {
             self.commit_inputs.extend(self.applier.close().map(CommitInput::Commit));
             if !self.applier.is_committing() {
