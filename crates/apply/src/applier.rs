@@ -302,6 +302,11 @@ impl Applier {
                 self.apply_all(&entries, now, out, observer);
             }
             Input::Synced(index) => self.handle_synced(index, out),
+            Input::WalStalled if self.held_batch.is_some() => {
+                let file = self.backend.reader().snapshot();
+                self.commit_waiters.serve_rescues(&file, &self.conf_state, out);
+            }
+            Input::WalStalled => {}
             Input::Command { token, command } => self.handle_command(token, command, now, out),
             Input::LeasesDue(due_leases) => self.encode_lease_requests(&due_leases, out),
             Input::Committed(commit) => {

@@ -265,6 +265,22 @@ impl CommitWaiters {
         }
     }
 
+    /// Serves views and defragmentations from the last commit, because a stalled WAL allows no
+    /// further one. The member is behind in any case, and an operator may need what it has.
+    pub(crate) fn serve_rescues(
+        &mut self,
+        file: &bolt::ReadTx,
+        conf_state: &ConfState,
+        out: &mut Output,
+    ) {
+        self.send_without_commit(file, conf_state);
+        if self.has_first_commit {
+            self.view_waiters.iter_mut().for_each(|waiter| waiter.stage = BatchState::Durable);
+        }
+        self.defrag_queue.handle_frozen();
+        self.start_defragment(out);
+    }
+
     /// Sends the database file as of its last commit to the members that need a snapshot. They get
     /// the later entries from the Raft log, which is never compacted beyond that commit. The
     /// database file must have the members of `conf_state`, which the snapshot lists.

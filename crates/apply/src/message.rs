@@ -12,9 +12,11 @@ use crate::compatibility::Draft;
 pub enum Input {
     /// Committed entries, in log order, each exactly once.
     Entries(Vec<raft::Entry>),
-    /// Entries after this index may be missing from the WAL after a crash, so the database file must
-    /// not get them yet. It is `u64::MAX` at first, and may fall before further entries.
+    /// Entries after this index may be missing from the WAL after a crash, so the database file
+    /// must not get them yet. It is `u64::MAX` at first, and may fall before further entries.
     Synced(u64),
+    /// The WAL has stalled while a batch is held for it. This is repeated for as long as it lasts.
+    WalStalled,
     /// A request from the RPC layer for this member's state. `token` is returned with the
     /// [`Answer`].
     Command {

@@ -173,6 +173,8 @@ pub enum Effect {
     Apply(Vec<raft::Entry>),
     /// Pass this on as [`apply::Input::Synced`].
     Synced(u64),
+    /// Pass this on as [`apply::Input::WalStalled`].
+    WalStalled,
     /// Send a message to another member. If this is not possible, drop it and report
     /// [`Event::Unreachable`].
     Send(raft::Message),

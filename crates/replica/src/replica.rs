@@ -238,6 +238,7 @@ impl Replica {
             Event::Tick => {
                 self.tick_identity_check(out);
                 self.handle_tick();
+                self.report_stalled_wal(out);
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
                 self.probe_overdue(out);
                 self.campaign_if_due();

@@ -89,6 +89,8 @@ fn a_member_whose_wal_stalls_serves_the_rescues_of_root() {
     let stalled = client(0);
     let mut snapshot = stalled.stream("Maintenance/Snapshot", &pb::SnapshotRequest {});
     while snapshot.next::<pb::SnapshotResponse>().expect("a chunk").remaining_bytes > 0 {}
+    let defragmented = stalled.call("Maintenance/Defragment", &pb::DefragmentRequest {});
+    defragmented.map(|_: pb::DefragmentResponse| ()).expect("a defragmentation");
     let request = pb::MoveLeaderRequest { target_id };
     let moved = stalled.call::<pb::MoveLeaderResponse>("Maintenance/MoveLeader", &request);
     assert_eq!(moved, Err(Failure::Status(9, api::Error::NotLeader.to_string())));

@@ -1,8 +1,8 @@
-//! Applies committed entries before this member's own fsync, so that one slow disk delays no client.
+//! Applies committed entries before this member's own fsync, so one slow disk delays no client.
 //!
 //! A quorum has synced such an entry, so it may be answered. A crash may still take it from this
-//! member's WAL. So apply writes it to the database file only after [`Effect::Synced`], and it stays
-//! in memory for slow followers.
+//! member's WAL. So apply writes it to the database file only after [`Effect::Synced`], and it
+//! stays in memory for slow followers.
 
 use known_bugs::known_bug;
 use raft::{Entry, Storage as _};
@@ -87,6 +87,12 @@ impl Replica {
         let is_allowed = self.logged_commit() > stable && self.may_apply_after(stable);
         let limit = if is_allowed { self.node.storage().last_index() } else { 0 };
         self.node.apply_unstable_up_to(limit);
+    }
+
+    pub(super) fn report_stalled_wal(&self, out: &mut Vec<Effect>) {
+        if self.early_apply.awaited.is_some() && self.is_disk_stalled() {
+            out.push(Effect::WalStalled);
+        }
     }
 
     fn may_apply_after(&self, stable: u64) -> bool {

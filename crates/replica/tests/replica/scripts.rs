@@ -170,6 +170,7 @@ impl Member {
             Effect::Synced(index) => {
                 let _ = write!(text, "synced {index}");
             }
+            Effect::WalStalled => panic!("no script holds a batch"),
             Effect::Retain(_) => text.push_str("retain"),
             Effect::SaveSnapshot(snapshot) => {
                 let _ = write!(text, "save snapshot {}", snapshot.metadata.index);

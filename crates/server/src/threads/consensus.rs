@@ -447,6 +447,7 @@ impl<C: Clock> Consensus<C> {
             Effect::Retain(retention) => drop(self.disk.send(DiskInput::Retain(retention))),
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
             Effect::Synced(index) => self.apply.send(apply::Input::Synced(index)),
+            Effect::WalStalled => self.apply.send(apply::Input::WalStalled),
             Effect::Send(message) => self.outgoing_messages.push(message),
             Effect::Probe(to) => self.link_prober.probe(&self.peers.transport, to),
             Effect::ResumeAppends(from) => self.peers.transport.resume_appends(from),

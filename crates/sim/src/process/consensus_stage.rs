@@ -82,6 +82,7 @@ impl Process {
                 self.inputs.push_back(Input::Entries(entries));
             }
             Effect::Synced(index) => self.inputs.push_back(Input::Synced(index)),
+            Effect::WalStalled => self.inputs.push_back(Input::WalStalled),
             Effect::Send(message) => {
                 observer.on_send(self.id, &message);
                 observer
