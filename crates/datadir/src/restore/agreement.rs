@@ -99,7 +99,11 @@ impl Agreement {
         if let Some(record) = answer.record()
             && record.member_id == peer
         {
-            self.restores.insert(peer, record.restored_at);
+            // The other waiting peers may have been restored along with this one, so they must
+            // answer again. An outcome that named their earlier restores would keep them out.
+            if self.restores.insert(peer, record.restored_at) != Some(record.restored_at) {
+                self.answers.retain(|_, (answer, _)| !matches!(answer, Answer::Waiting(_)));
+            }
         } else if matches!(answer, Answer::Waiting(_)) {
             return;
         }

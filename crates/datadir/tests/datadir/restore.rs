@@ -195,6 +195,25 @@ fn a_latecomer_joins_a_single_peer_and_says_so() {
 }
 
 #[test]
+fn a_member_that_was_restored_again_after_its_last_answer_can_join() {
+    let report = |pending: &Pending<MemDisk>| Record::parse(&pending.report(NOW)).expect("valid");
+    let later = NOW + Duration::from_secs(5);
+    let [mut missed, former] = [1, 3].map(|id| open(&restored(id, NOW)).expect("it must agree"));
+    missed.record_report(report(&former), Duration::ZERO);
+    let second = restored(2, later);
+    let mut pending = open(&second).expect("it must agree");
+    for now in (0..100).map(|step| Duration::from_millis(100 * step)) {
+        missed.record_report(report(&pending), now);
+        missed.step(now, later + now).expect("stored");
+        pending.record_report(report(&missed), now);
+        pending.step(now, later + now).expect("stored");
+    }
+    pending.complete(&options()).expect("completed");
+    let third = restored(3, later);
+    assert_eq!(agree(&[(&third, later)], &[(2, running(&second, &[1, 2]))]), stored(&second));
+}
+
+#[test]
 fn a_missed_member_does_not_bring_back_an_earlier_restore() {
     let missed = restored(3, NOW);
     let (earlier_id, _) = agree(&[(&restored(1, NOW), NOW), (&missed, NOW)], &[]);
