@@ -8,7 +8,7 @@ use heal::{Blocker, HealFiles, HealRejection, Loss};
 use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
 
-use super::limits::ETCD_MEMBER_LIMITATION;
+use super::limits::{ETCD_MEMBER_LIMITATION, UNPROVEN_LIMITATION};
 use super::{corrupt_alarms, has_corrupt_record};
 use crate::plan::SECOND;
 use crate::world::{Action, Node, World};
@@ -223,6 +223,9 @@ impl World {
         if self.has_etcd() && self.nodes.iter().any(lacks_proof) {
             return Some(ETCD_MEMBER_LIMITATION);
         }
+        if self.nodes.iter().any(|host| host.blocker() == Some(Blocker::Unproven)) {
+            return Some(UNPROVEN_LIMITATION);
+        }
         // A leader that runs etcd knows of no tie.
         let is_tied = self.is_tied() || self.nodes.iter().any(|host| host.standing().is_tied());
         is_tied.then(|| self.tie_limitation())
@@ -232,7 +235,9 @@ impl World {
     /// which cannot be promoted, and would keep the slot that a replacement needs.
     fn wipe_corrupted(&mut self) {
         for node in 0..self.nodes.len() {
-            if self.is_tied_learner(node) || self.nodes[node].has_silent_corruption() {
+            let host = &self.nodes[node];
+            let is_unproven = host.blocker() == Some(Blocker::Unproven);
+            if self.is_tied_learner(node) || host.has_silent_corruption() || is_unproven {
                 self.wipe_disk(node);
                 self.after(0, Action::Boot(node));
             }

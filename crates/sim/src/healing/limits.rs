@@ -15,11 +15,15 @@ const UNDETECTABLE_WITH_AUTO_FREE: &str =
     "known limit: with auto-free, no voter could contradict a wrong snapshot";
 pub(super) const ETCD_MEMBER_LIMITATION: &str =
     "known limit: beside etcd, a wrong hash needs an operator";
+/// It happens if a member's database breaks before a failing disk has let it save its journal.
+pub(super) const UNPROVEN_LIMITATION: &str =
+    "known limit: data that the others cannot be proved to have needs an operator";
 
 /// With auto-free, the simulated members compact several times between two hash checks. A corrupted
 /// member then cannot compare its data with the last confirmed hash, so these runs have caps of
 /// their own.
-pub(crate) const FREQUENCY_CAPS: [FrequencyCap; 5] = [
+pub(crate) const FREQUENCY_CAPS: [FrequencyCap; 6] = [
+    FrequencyCap { name: UNPROVEN_LIMITATION, eligible_runs_counter: None, per_thousand: 1 },
     FrequencyCap { name: TIE, eligible_runs_counter: Some(WITHOUT_AUTO_FREE), per_thousand: 8 },
     FrequencyCap {
         name: UNDETECTABLE,
