@@ -6,10 +6,8 @@ metadata:
   {{- include "quorate.metadata" (list . "backup" "-backup") | nindent 2 }}
 spec:
   replicas: {{ $backup.replicas | default 1 }}
-  {{- if le ($backup.replicas | default 1 | int) 1 }}
-  # Only one node can mount a volume.
+  # Only one node can mount a volume, and a pod with other recipients exits beside the old ones.
   strategy: {type: Recreate}
-  {{- end }}
   selector:
     matchLabels:
       {{- include "quorate.selector" (list . "backup") | nindent 6 }}

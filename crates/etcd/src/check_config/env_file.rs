@@ -79,6 +79,8 @@ struct Value {
     bytes: Vec<u8>,
     /// Whether a quotation has taken the rest of the file.
     is_unclosed: bool,
+    /// Whether a `#` follows a quotation.
+    has_comment: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -112,7 +114,7 @@ impl<'a> Parser<'a> {
         while let [rest @ .., b' ' | b'\t'] = name {
             name = rest;
         }
-        let Value { bytes, is_unclosed } = self.value();
+        let Value { bytes, is_unclosed, has_comment } = self.value();
         let name = decode(name)?;
         let value = decode(&bytes)?;
         if !is_name(name) {
@@ -123,7 +125,9 @@ impl<'a> Parser<'a> {
         variables.insert(name.to_owned(), value.to_owned());
         let mistake = if is_unclosed {
             "a quotation mark that is not closed, so systemd takes the rest of the file as its value"
-        } else if name.starts_with("ETCD_") && (value.contains("${") || value.contains(" #")) {
+        } else if name.starts_with("ETCD_")
+            && (has_comment || value.contains("${") || value.contains(" #"))
+        {
             "a variable or a comment, which systemd keeps as part of the value"
         } else {
             return Ok(None);
@@ -148,6 +152,7 @@ impl<'a> Parser<'a> {
         while let Some(quote) = self.next_if(|byte| matches!(byte, b'\'' | b'"')) {
             value.is_unclosed = self.quotation(quote, &mut value.bytes).is_none();
             self.take_while(is_blank);
+            value.has_comment = self.rest.starts_with(b"#");
         }
         let mut kept = value.bytes.len();
         while let Some(byte) = self.next_if(|byte| !ends_line(byte)) {

@@ -16,7 +16,7 @@ fn read_with(read: Reader, bytes: &[u8]) -> Result<String, String> {
 fn an_environment_file_is_read_as_by_systemd() {
     const IGNORED: &str = "systemd ignores this line, because";
     #[rustfmt::skip]
-    let cases: [(&[u8], &str, &str); 15] = [
+    let cases: [(&[u8], &str, &str); 16] = [
         (b"# a\n; b\n\n  A = one two \r\nB=\nA2='x \\ \"'\n", r#"A=<one two> A2=<x \ "> B=<>"#, ""),
         (b"A=a,\\\nb\nB=\"c\n\\\"d\\e\\\nf\" \n", "A=<a,b> B=<c\n\"d\\ef>", ""),
         (b"A=1\nA={\"size\": $B}", "A=<{\"size\": $B}>", ""),
@@ -31,6 +31,7 @@ fn an_environment_file_is_read_as_by_systemd() {
         (b"A=a,\\\r\nb\r\n", "A=<a,>", "line 2: IGNORED it is not"),
         (b"A=\"x\nB=2\n", "A=<x\nB=2\n>", "line 1: A has a quotation mark that is not closed"),
         (b"# a \\\nA=1", "A=<1>", "line 1: the comment ends with a backslash"),
+        (b"ETCD_NAME='a' # b", "ETCD_NAME=<a# b>", "line 1: ETCD_NAME has a variable or a comment"),
         (b"\nETCD_NAME=${HOST}", "ETCD_NAME=<${HOST}>", "line 2: ETCD_NAME has a variable or a comment"),
     ];
     for (bytes, variables, warning) in cases {
@@ -204,6 +205,15 @@ fn a_pod_is_read_as_by_the_kubelet() {
         assert!(actual.starts_with(expected), "{fields}: {actual}");
     }
     assert!(describe(pod::parse("name: a")).starts_with("expected a pod"));
+}
+
+#[test]
+fn only_an_unescaped_backslash_at_the_very_end_continues_a_line() {
+    for (end, is_continued) in [("\\", true), ("\\\r", true), ("\\ ", false), ("\\\\", false)] {
+        let unit = format!("[Service]\nExecStart=/etcd\nDescription=a {end}\n  --b\n");
+        let invocation = unit::parse("etcd.service", "h", &[unit], Budget::default());
+        assert_eq!(invocation.expect("a unit").warnings.is_empty(), is_continued, "{end:?}");
+    }
 }
 
 #[test]

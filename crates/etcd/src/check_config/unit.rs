@@ -141,18 +141,24 @@ fn service_section(
     text: &str,
     invocation: &mut Invocation,
 ) -> Result<Vec<(String, String)>, String> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
-    let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
+    let mut joined = String::new();
+    for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
+        // Only a backslash at the very end continues a line, and only if it is not escaped.
+        let backslashes = line.len() - line.trim_end_matches('\\').len();
+        let is_continued = backslashes % 2 == 1;
+        joined += &line[..line.len() - usize::from(is_continued)];
+        joined.push(if is_continued { ' ' } else { '\n' });
+    }
     let mut section = None;
     let mut assignments = Vec::new();
-    for line in joined.lines().filter(|line| !line.is_empty()) {
+    for line in joined.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (key, value) = line.split_once('=').unwrap_or((line, ""));
         if line.starts_with('[') {
             section = Some(line);
         } else if section.is_none() || line.starts_with('-') {
             let start = key.split(' ').next().unwrap_or(key);
             invocation.warn(format!(
-                "systemd ignores the line that begins with {start}; a heading such as [Service] or a backslash is missing before it"
+                "systemd ignores the line that begins with {start}; a heading such as [Service] is missing, or a backslash as the very last character of the line before it"
             ))?;
         } else if section == Some("[Service]") {
             invocation.budget.spend_on(key)?;

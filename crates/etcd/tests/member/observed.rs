@@ -12,8 +12,7 @@ use testkit::{End, Scratch, eventually};
 use crate::support::{NO_HEALTH_CHECK, NO_SLOW_TRANSFER, freeze, with_one_leader};
 
 /// Warnings that etcd also logs during a normal startup, and those that a slow machine causes.
-const USUAL_WARNINGS: [&str; 8] = [
-    "Running http and grpc server on single port. This is not recommended for production.",
+const USUAL_WARNINGS: [&str; 7] = [
     "it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name",
     "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
     "waiting for ReadIndex response took too long, retrying",
@@ -63,9 +62,7 @@ fn only_the_shadow_of_a_migration_does_not_warn_of_the_defaults() {
         let scratch = Scratch::new("default-warnings");
         let launch = Launch::new(&scratch.data()).flags(&[&format!("--name={name}")]);
         let log = launch.start().terminate().log();
-        for warning in ["on single port", "not cryptographically signed"] {
-            assert_eq!(log.matches(warning).count(), expected, "{warning}: {log}");
-        }
+        assert_eq!(log.matches("not cryptographically signed").count(), expected, "{log}");
     }
 }
 

@@ -28,11 +28,7 @@ const PRIVATE_MODE: u32 = 0o700;
 
 /// Logs warnings about the command line, before anything is touched.
 pub(crate) fn warnings(config: &Config) {
-    if config.listen_client_http_urls.is_empty() && warns_about_defaults(config) {
-        warn!(
-            "Running http and grpc server on single port. This is not recommended for production."
-        );
-    }
+    // DIFF(etcd): etcd warns of HTTP and gRPC on one port, where its watchers can starve.
     if config.feature_gates.lease_checkpoint && !config.feature_gates.lease_checkpoint_persist {
         warn!(
             "Detected that checkpointing is enabled without persistence. Consider enabling feature gate LeaseCheckpointPersist"
@@ -50,17 +46,11 @@ pub(crate) fn warnings(config: &Config) {
 /// settings does not call this.
 pub(crate) fn tokens(config: &Config) {
     let kind = config.auth_token.split(',').next();
-    if kind == Some("simple") && warns_about_defaults(config) {
+    // `etcdctl` shows the last warnings of a migration's shadow as the cause of a failure.
+    // DIFF(etcd): etcd gives no member name a special meaning.
+    if kind == Some("simple") && config.name != cluster::SHADOW_NAME {
         warn!("simple token is not cryptographically signed");
     }
-}
-
-/// Whether the member warns of etcd's default settings. The shadow of a migration does not, because
-/// `etcdctl` shows its last warnings as the cause of a failure.
-///
-/// DIFF(etcd): etcd gives no member name a special meaning.
-fn warns_about_defaults(config: &Config) -> bool {
-    config.name != cluster::SHADOW_NAME
 }
 
 /// Logs what is in the data directory. Returns whether a member has used it before.

@@ -4,15 +4,17 @@
 //! must not panic.
 
 use std::ffi::{c_int, c_void};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{array, io, ptr};
 
 use parking_lot::Mutex;
 
+use crate::fs::File;
 use crate::sampler::Registers;
 
-/// The stack is copied in parts of the smallest page size. The copy ends at the first part that is
-/// not mapped.
+/// The smallest page size. The copy of a stack ends at the first page that is not mapped.
 const PAGE_BYTES: usize = 4096;
 const STACK_PAGES: usize = 16;
 /// On amd64, a function may keep data in this many bytes below the stack pointer.
@@ -23,6 +25,9 @@ const RED_ZONE_BYTES: usize = 128;
 static SLOTS: [Mutex<Slot>; 64] = [const { Mutex::new(Slot::EMPTY) }; 64];
 /// The periods for which no slot was free.
 static LOST_PERIODS: AtomicU64 = AtomicU64::new(0);
+/// The memory of this process, if it may be opened. A read of it ends where a direct access would
+/// fault. `process_vm_readv` does the same, but common seccomp filters kill its caller.
+static MEMORY: OnceLock<Option<File>> = OnceLock::new();
 
 pub(super) struct Slot {
     /// 0 while the slot is free.
@@ -45,6 +50,7 @@ impl Slot {
     };
 
     fn copy_stack(&mut self) {
+        let Some(Some(memory)) = MEMORY.get() else { return };
         let pointer = self.registers.stack as usize;
         let start = pointer.saturating_sub(RED_ZONE_BYTES) & !(PAGE_BYTES - 1);
         // glibc and musl put a thread's descriptor at the top of its stack. A mapped file may
@@ -52,16 +58,10 @@ impl Slot {
         // SAFETY: the function has no preconditions.
         let top = unsafe { libc::pthread_self() } as usize;
         let pages = top.wrapping_sub(start).div_ceil(PAGE_BYTES).min(STACK_PAGES);
-        let sources: [_; STACK_PAGES] = array::from_fn(|page| libc::iovec {
-            iov_base: ptr::without_provenance_mut(start.wrapping_add(page * PAGE_BYTES)),
-            iov_len: PAGE_BYTES,
-        });
-        let target =
-            libc::iovec { iov_base: self.stack.as_mut_ptr().cast(), iov_len: self.stack.len() };
         // SAFETY: the kernel writes only to `self.stack`, and checks the addresses that it reads.
         let copied = unsafe {
-            let count = pages as libc::c_ulong;
-            libc::process_vm_readv(self.thread, &raw const target, 1, sources.as_ptr(), count, 0)
+            let target = self.stack.as_mut_ptr().cast();
+            libc::pread(memory.as_raw_fd(), target, pages * PAGE_BYTES, start as libc::off_t)
         };
         self.stack_address = start as u64;
         self.stack_bytes = usize::try_from(copied).unwrap_or(0);
@@ -80,6 +80,7 @@ struct TimerInfo {
 }
 
 pub(super) fn install() -> io::Result<()> {
+    MEMORY.get_or_init(|| File::open("/proc/self/mem").ok());
     let handler = on_signal as *const () as libc::sighandler_t;
     // SAFETY: the handler is async-signal-safe, and takes the arguments of `SA_SIGINFO`.
     unsafe { crate::signals::set_action(libc::SIGPROF, handler, libc::SA_SIGINFO) }
@@ -142,10 +143,29 @@ fn registers(context: &libc::mcontext_t) -> Registers {
 mod tests {
     use super::*;
 
+    /// Makes a system call fail in this thread, as a seccomp filter of a sandbox does.
+    fn deny(call: libc::c_long) {
+        let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+        let mut steps = [
+            step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+            step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, call as u32),
+            step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned()),
+            step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+        ];
+        let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+        // SAFETY: the kernel copies the program during the call.
+        let result = unsafe {
+            libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
+            libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program)
+        };
+        assert_eq!(result, 0);
+    }
+
     #[test]
-    fn an_invalid_stack_pointer_gives_an_empty_stack() {
+    fn a_stack_is_copied_in_a_sandbox_and_is_empty_at_an_invalid_pointer() {
+        deny(libc::SYS_process_vm_readv);
         let mut slot = Box::new(Slot::EMPTY);
-        slot.thread = std::process::id().cast_signed();
+        install().expect("a handler");
         let local = *b"on the stack";
         slot.registers.stack = std::hint::black_box(&raw const local).addr() as u64;
         slot.copy_stack();
