@@ -4,7 +4,6 @@
 //! member's WAL. So apply writes it to the database file only after [`Effect::Synced`], and it
 //! stays in memory for slow followers.
 
-use known_bugs::known_bug;
 use raft::{Entry, Storage as _};
 
 use super::Replica;
@@ -99,10 +98,7 @@ impl Replica {
         // A restart derives the term and the members from the WAL, and self-healing records terms.
         let is_term_synced =
             self.node.log_term(stable) == Some(self.node.basic_status().hard_state.term);
-        let mut are_members_synced = self.early_apply.last_conf_change <= stable;
-        if known_bug!("membership-applied-before-fsync") {
-            are_members_synced = true;
-        }
+        let are_members_synced = self.early_apply.last_conf_change <= stable;
         // A failover counts on a standby to have stored what it has applied.
         let is_voter = self.node.progress().get(self.options.id).is_some_and(|own| !own.is_learner);
         // A member whose disk has stopped must stall, so that its clients move to another.

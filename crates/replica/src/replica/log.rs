@@ -112,9 +112,13 @@ impl Replica {
                 hard_state.is_some_and(|state| state.commit > previous_hard_state.commit);
             self.drop_repeated_acks(&mut message.responses, has_committed);
         }
+        let mut has_entries = !message.entries.is_empty();
+        if known_bug!("entries-counted-before-fsync") {
+            has_entries = false;
+        }
         self.wal_writes.submit(message.responses.len());
         out.push(Effect::Persist(Persist {
-            must_sync: changes_term_or_vote || !message.entries.is_empty() || snapshot.is_some(),
+            must_sync: changes_term_or_vote || has_entries || snapshot.is_some(),
             snapshot,
             hard_state,
             entries: message.entries,
