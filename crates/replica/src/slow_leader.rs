@@ -1,7 +1,7 @@
 //! Measures whether a leader is much slower than its followers.
 //!
-//! A write waits for the leader twice: until its process is scheduled, and until its disk has
-//! persisted the entry. Scheduling delay is measured by how late the checks run. For disk latency,
+//! A write waits until the leader's process is scheduled, and for its disk whenever the quorum
+//! needs its copy. Scheduling delay is measured by how late the checks run. For disk latency,
 //! the leader samples some entries as probes, and times when each voter has persisted them. A
 //! follower's time includes the network and the leader's own pauses, so a cluster that is slow as a
 //! whole keeps its leader.
