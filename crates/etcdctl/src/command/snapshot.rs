@@ -85,6 +85,9 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         .text("etcd-version", &saved.version);
     log::write(record);
     match freshness {
+        Freshness::Current(revision) if freshness::is_behind(&file, revision) => {
+            return Err(keep_unconfirmed(&file, &file, freshness::BEHIND));
+        }
         Freshness::Current(_) => {}
         Freshness::Survivor => output::stderr(
             "Warning: too many voters are down for a quorum, so the snapshot has only the writes that had reached this member.\n",

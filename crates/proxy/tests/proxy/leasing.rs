@@ -146,3 +146,22 @@ fn a_write_with_a_token_respects_leases_once_authentication_is_off() {
         Ok(())
     });
 }
+
+#[test]
+fn a_proxy_that_has_not_noticed_the_end_of_authentication_respects_the_leases_of_another() {
+    run(async |setup| {
+        let [root, ..] = add_users(&setup.direct_client).await?;
+        let (address, writer) = proxy(&setup.member, LEASING).await?;
+        with_token(&address, &root).await?.put("k", "old").await?;
+        with_token(&setup.member, &root).await?.auth_disable().await?;
+        let (_, reader) = proxy(&setup.member, LEASING).await?;
+        eventually("a lease on the key", async || {
+            reader.get("k").await?;
+            Ok(setup.direct_client.get("l/k").await?.count == 1)
+        })
+        .await?;
+        writer.put("k", "new").await?;
+        assert_eq!(reader.get("k").await?.kvs[0].value, "new");
+        Ok(())
+    });
+}

@@ -25,6 +25,8 @@ const PROBE_DELAY: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
+pub(super) const BEHIND: Error = Error::Unexpected("a snapshot without the latest revision");
+
 /// What is known about a member's data.
 pub(super) enum Freshness {
     /// It has every write that was acknowledged before, and so this revision; 0 if that is unknown.
@@ -85,7 +87,7 @@ pub(super) async fn download(
     loop {
         let doubt = match client.snapshot_download(path, &mut progress).await {
             Ok(snapshot) if !is_behind(snapshot.path(), revision) => return Ok(Ok(snapshot)),
-            Ok(_) => Error::Unexpected("a snapshot without the latest revision"),
+            Ok(_) => BEHIND,
             Err(error) if error.is(EtcdError::NoLeader) => error,
             Err(error) => return Err(error),
         };
@@ -97,8 +99,8 @@ pub(super) async fn download(
     }
 }
 
-/// A mounted bucket may not let the file be read yet. The member has at least had a leader then.
-fn is_behind(snapshot: &Path, revision: i64) -> bool {
+/// A mounted bucket lets a file be read only once it is closed, so the saved file is checked again.
+pub(super) fn is_behind(snapshot: &Path, revision: i64) -> bool {
     let file = OsDisk.open(snapshot, Open::Read).ok();
     let database = file.and_then(|file| bolt::read_file(file, snapshot).ok());
     let stored =
@@ -170,7 +172,25 @@ async fn is_quorum_down(
 
 #[cfg(test)]
 mod tests {
-    use super::{Member, Probe, is_quorum_down};
+    use testkit::etcd::embedded::{self, TestCluster};
+
+    use super::{Client, Member, Probe, download, is_quorum_down};
+
+    /// Behind a load balancer, another member may have confirmed the revision.
+    #[test]
+    fn a_snapshot_without_the_confirmed_revision_is_not_accepted() {
+        let cluster = TestCluster::start(1).expect("a cluster");
+        let scratch = testkit::Scratch::new("fresh-snapshot");
+        embedded::run(async {
+            let client = Client::connect(client::Config::new(cluster.endpoints())).await;
+            let client = client.expect("a client");
+            let revision = client.put("k", "v").await.expect("a put").header.expect("set").revision;
+            for (confirmed, is_accepted) in [(revision, true), (revision + 1, false)] {
+                let result = download(&client, &scratch.join("s.db"), confirmed, drop).await;
+                assert_eq!(result.expect("a download").is_ok(), is_accepted);
+            }
+        });
+    }
 
     /// Each word is a member, of which the first is asked. It has a letter for each peer URL, a
     /// slash, and a letter for each client URL. `a` accepts, `r` refuses, `t` times out, `s` is one
