@@ -420,8 +420,7 @@ impl Replica {
         }
         self.propose_pending_conf_changes(out);
         self.issue_reads(out);
-        self.limit_early_apply();
-        while self.node.has_ready() {
+        while self.node.has_ready() || self.allow_early_apply() {
             let ready = self.node.ready();
             for state in ready.read_states {
                 if let Some(leases) = &mut self.leases {
@@ -441,8 +440,8 @@ impl Replica {
                 self.route(message, out);
             }
             self.update_leadership(out);
-            self.limit_early_apply();
         }
+        self.node.apply_unstable_up_to(0);
         self.early_apply.report_awaited(out);
         if self.forwarded.has_probe_response(|| self.last_submitted_index()) {
             self.report_in_doubt(out);

@@ -4,7 +4,7 @@
 //! member's WAL. So apply writes it to the database file only after [`Effect::Synced`], and it
 //! stays in memory for slow followers.
 
-use raft::{Entry, Storage as _};
+use raft::Entry;
 
 use super::Replica;
 use crate::message::Effect;
@@ -63,6 +63,7 @@ impl EarlyApply {
 
     /// Tells apply of an fsync that it waits for. The others reach it with the next entries, which
     /// saves a wake-up.
+    #[inline]
     pub(super) fn report_awaited(&mut self, out: &mut Vec<Effect>) {
         if self.awaited.is_some_and(|index| index <= self.synced()) {
             self.awaited = None;
@@ -79,13 +80,16 @@ impl EarlyApply {
 }
 
 impl Replica {
-    /// Decides how far Raft may hand out committed entries that the WAL is still writing.
+    /// Lets Raft hand out the committed entries that the WAL is still writing, for the rest of this
+    /// flush. Call it when Raft has no other work. Returns whether it has some now.
     #[inline]
-    pub(super) fn limit_early_apply(&mut self) {
+    pub(super) fn allow_early_apply(&mut self) -> bool {
         let stable = self.node.stable_index();
-        let is_allowed = self.logged_commit() > stable && self.may_apply_after(stable);
-        let limit = if is_allowed { self.node.storage().last_index() } else { 0 };
-        self.node.apply_unstable_up_to(limit);
+        if self.committed <= stable || !self.may_apply_after(stable) {
+            return false;
+        }
+        self.node.apply_unstable_up_to(self.committed);
+        self.node.has_ready()
     }
 
     pub(super) fn report_stalled_wal(&self, out: &mut Vec<Effect>) {
@@ -94,6 +98,7 @@ impl Replica {
         }
     }
 
+    #[inline(never)]
     fn may_apply_after(&self, stable: u64) -> bool {
         // A restart derives the term and the members from the WAL, and self-healing records terms.
         let is_term_synced =
