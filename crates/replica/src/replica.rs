@@ -421,8 +421,8 @@ impl Replica {
         self.propose_pending_conf_changes(out);
         self.issue_reads(out);
         while self.node.has_ready() || self.allow_early_apply() {
-            let ready = self.node.ready();
-            for state in ready.read_states {
+            let mut ready = self.node.ready();
+            for state in &ready.read_states {
                 if let Some(leases) = &mut self.leases {
                     leases.handle_confirmation(&state.request_ctx);
                 }
@@ -436,9 +436,10 @@ impl Replica {
             if let Some(hard_state) = ready.hard_state {
                 self.committed = hard_state.commit;
             }
-            for message in ready.messages {
+            for message in ready.messages.drain(..) {
                 self.route(message, out);
             }
+            self.node.recycle(ready);
             self.update_leadership(out);
         }
         self.node.apply_unstable_up_to(0);

@@ -198,6 +198,13 @@ impl<S: Storage> RawNode<S> {
         if let Some(AppliedEntries { last_index, sizes }) = self.pending_advance.applied.take() {
             self.raft.applied_entries(last_index, sizes);
         }
+        self.recycle(ready);
+    }
+
+    /// Reuses the memory of a `Ready` whose work is passed on. [`advance`](Self::advance) does that
+    /// by itself, so this is for `async_storage_writes`.
+    #[inline]
+    pub fn recycle(&mut self, ready: Ready) {
         recycle(ready.entries, &mut self.spare.entries);
         recycle(ready.messages, &mut self.spare.messages);
         recycle(ready.read_states, &mut self.spare.read_states);

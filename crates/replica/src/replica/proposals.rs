@@ -168,9 +168,10 @@ impl Replica {
         let rejection = if self.is_stopping {
             api::Error::Stopped
         } else if let Some(backlog) = &mut self.backlog {
-            self.pending_proposals.extend(
-                proposals.extract_if(.., |proposal| backlog.try_defer(proposal.data.len())),
-            );
+            // Once one does not fit, no later one does.
+            let fits = |proposal: &&Proposal| backlog.try_defer(proposal.data.len());
+            let count = proposals.iter().take_while(fits).count();
+            self.pending_proposals.extend(proposals.drain(..count));
             api::Error::TooManyRequests
         } else if !has_leader && self.pending_proposals.len() + proposals.len() > HELD_PROPOSALS_MAX
         {
