@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 
 /// The lines of a list. Each has a kind, a pattern and a reason.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Expectations(Vec<Line>);
 
 /// A line of the list.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Line {
     /// The name of a test or subtest, in which `*` matches any characters.
     pub(super) pattern: String,
@@ -19,6 +19,8 @@ pub(super) struct Line {
 enum Kind {
     /// `out`: the test fails.
     Out,
+    /// `ours`: the test fails with our tools, and passes with the official ones.
+    Ours,
     /// `skip`: the test shows nothing about a server binary, so it does not run.
     Skip,
     /// `alone`: the test measures time, so it runs after all others.
@@ -49,13 +51,14 @@ impl Expectations {
             let pattern = fields.next();
             let kind = match kind {
                 Some("out") => Kind::Out,
+                Some("ours") => Kind::Ours,
                 Some("skip") => Kind::Skip,
                 Some("alone") => Kind::Alone,
                 Some("long") => Kind::Long,
                 Some("early") => Kind::Early,
                 Some("retry") => Kind::Retry,
                 _ => {
-                    let kinds = "out, skip, alone, long, early or retry";
+                    let kinds = "out, ours, skip, alone, long, early or retry";
                     return Err(format!("line {}: not {kinds}", index + 1));
                 }
             };
@@ -65,6 +68,15 @@ impl Expectations {
             lines.push(Line { pattern: pattern.to_owned(), kind });
         }
         Ok(Self(lines))
+    }
+
+    /// The list for the runs with our tools.
+    pub(super) fn with_our_tools(&self) -> Self {
+        let mut list = self.clone();
+        for line in list.0.iter_mut().filter(|line| line.kind == Kind::Ours) {
+            line.kind = Kind::Out;
+        }
+        list
     }
 
     fn lines(&self, kind: Kind) -> impl Iterator<Item = &Line> {
@@ -150,6 +162,12 @@ mod tests {
         );
         assert!(expectations.runs_alone("TestCD") && !expectations.runs_alone("TestB"));
         assert_eq!(expectations.long().collect::<Vec<_>>(), [("TestL/*", false), ("TestT", true)]);
+    }
+
+    #[test]
+    fn a_difference_of_our_tools_is_not_expected_of_the_official_ones() {
+        let list = Expectations::parse("ours TestA why").expect("a list");
+        assert!(!list.expects_failure("TestA") && list.with_our_tools().expects_failure("TestA"));
     }
 
     #[test]

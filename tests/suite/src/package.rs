@@ -205,7 +205,7 @@ impl Package {
         let started_at = Instant::now();
         let result = self.try_one(job, netns);
         let report = result.unwrap_or_else(|reason| Report::failed_to_run(&job.test, &reason));
-        let unexpected = report.unexpected(&self.expectations).count();
+        let unexpected = report.unexpected(&self.expectations_of(job)).count();
         let status = if unexpected == 0 { "ok" } else { "FAIL" };
         let seconds = started_at.elapsed().as_secs_f64();
         eprintln!("suite: {seconds:5.1} s {status} {}, {}", job.test, job.setup);
@@ -215,7 +215,7 @@ impl Package {
     /// Runs a failed test again if the list marks it `retry`, and replaces its report. CI's summary
     /// repeats the line with `!!`.
     pub(super) fn retry_if_marked(&self, job: &Job, report: &mut Report, netns: &Alone) {
-        if !report.needs_retry(&self.expectations) {
+        if !report.needs_retry(&self.expectations_of(job)) {
             return;
         }
         let output = report.preserve_first_log().map_or_else(
@@ -267,8 +267,8 @@ impl Package {
     ) {
         for (job, report) in reports {
             let name = |test: &str| format!("{test}, {}", job.setup);
-            let mut unexpected: BTreeMap<&str, String> =
-                report.unexpected(&self.expectations).collect();
+            let expectations = self.expectations_of(job);
+            let mut unexpected: BTreeMap<&str, String> = report.unexpected(&expectations).collect();
             for (leaf, verdict) in &report.leaves {
                 match unexpected.remove(leaf.as_str()) {
                     Some(reason) => outcome.case(&name(leaf), Err(reason)),
@@ -284,7 +284,8 @@ impl Package {
             return;
         }
         let leaves = || reports.iter().flat_map(|(_, report)| report.leaves.keys());
-        for line in self.expectations.failing() {
+        let expectations = self.expectations.with_our_tools();
+        for line in expectations.failing() {
             if !leaves().any(|leaf| line.matches(leaf)) {
                 let reason = format!("no such test ran: take it off {}.txt", self.name);
                 outcome.case(&line.pattern, Err(reason));
@@ -294,12 +295,19 @@ impl Package {
 
     /// The number of tests that failed as listed.
     pub(super) fn listed(&self, reports: &[(&Job, &Report)]) -> usize {
-        let leaves = reports.iter().flat_map(|(_, report)| &report.leaves);
-        leaves
-            .filter(|(leaf, actual)| {
-                **actual == Verdict::Fail && self.expectations.expects_failure(leaf)
-            })
-            .count()
+        let listed = |(job, report): &(&Job, &Report)| {
+            let expectations = self.expectations_of(job);
+            let failed = report.leaves.iter().filter(|(_, verdict)| **verdict == Verdict::Fail);
+            failed.filter(|(leaf, _)| expectations.expects_failure(leaf)).count()
+        };
+        reports.iter().map(listed).sum()
+    }
+
+    fn expectations_of(&self, job: &Job) -> Expectations {
+        match job.setup {
+            Setup::EndToEnd(Tool::Ours) => self.expectations.with_our_tools(),
+            _ => self.expectations.clone(),
+        }
     }
 }
 
