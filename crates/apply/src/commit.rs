@@ -2,6 +2,7 @@
 //! snapshots, physical compactions, views.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use backend::ConsistentIndex;
 use bytes::Bytes;
@@ -53,6 +54,8 @@ struct PhysicalCompaction {
 struct Waiter {
     token: u64,
     stage: BatchState,
+    /// Whether the last commit will do if the WAL stalls.
+    accepts_last_commit: bool,
 }
 
 /// The state of the batch that an operation waits for.
@@ -64,12 +67,6 @@ enum BatchState {
     Frozen,
     /// The batch is committed.
     Durable,
-}
-
-impl Waiter {
-    fn new(token: u64) -> Self {
-        Self { token, stage: BatchState::Open }
-    }
 }
 
 impl CommitWaiters {
@@ -92,7 +89,19 @@ impl CommitWaiters {
     }
 
     pub(crate) fn wait_for_view(&mut self, token: u64) {
-        self.view_waiters.push(Waiter::new(token));
+        self.view_waiters.push(Waiter {
+            token,
+            stage: BatchState::Open,
+            accepts_last_commit: false,
+        });
+    }
+
+    pub(crate) fn wait_for_view_or_last_commit(&mut self, token: u64) {
+        self.view_waiters.push(Waiter {
+            token,
+            stage: BatchState::Open,
+            accepts_last_commit: true,
+        });
     }
 
     pub(crate) fn queue_snapshot_transfer(&mut self, message: Message) {
@@ -265,17 +274,19 @@ impl CommitWaiters {
         }
     }
 
-    /// Serves views and defragmentations from the last commit, because a stalled WAL allows no
+    /// Serves snapshots and defragmentations from the last commit, because a stalled WAL allows no
     /// further one. The member is behind in any case, and an operator may need what it has.
     pub(crate) fn serve_rescues(
         &mut self,
-        file: &bolt::ReadTx,
+        file: &Arc<bolt::ReadTx>,
         conf_state: &ConfState,
         out: &mut Output,
     ) {
         self.send_without_commit(file, conf_state);
         if self.has_first_commit {
-            self.view_waiters.iter_mut().for_each(|waiter| waiter.stage = BatchState::Durable);
+            for waiter in self.view_waiters.extract_if(.., |waiter| waiter.accepts_last_commit) {
+                out.answers.push((waiter.token, Answer::LastCommit(Arc::clone(file))));
+            }
         }
         self.defrag_queue.handle_frozen();
         self.start_defragment(out);

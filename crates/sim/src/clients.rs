@@ -405,7 +405,10 @@ impl World {
             }
             Output::WatchResponse(response) => self.handle_watch_response(node, response),
             Output::CommandResponse(backups::TOKEN, apply::Answer::View(view)) => {
-                self.start_download(node, view)
+                self.start_download(node, view.tx)
+            }
+            Output::CommandResponse(backups::TOKEN, apply::Answer::LastCommit(file)) => {
+                self.start_rescue(node, file)
             }
             Output::CommandResponse(backups::TOKEN, _) => self.nodes[node].backup = None,
             Output::CommandResponse(_, apply::Answer::DiskFull) => {}

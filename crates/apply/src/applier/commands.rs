@@ -33,6 +33,10 @@ impl Applier {
                 self.commit_waiters.wait_for_view(token);
                 return;
             }
+            Command::Snapshot => {
+                self.commit_waiters.wait_for_view_or_last_commit(token);
+                return;
+            }
             Command::Defragment => {
                 self.commit_waiters.wait_for_defragment(token, self.store.compact_revision());
                 return;

@@ -1,4 +1,4 @@
-//! Tests that no request waits for a commit that is blocked on a full disk.
+//! Tests that no request waits for a commit that is blocked on a full disk or a stalled WAL.
 
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
@@ -59,6 +59,23 @@ fn a_view_does_not_fail_while_commits_succeed_beside_a_blocked_wal() {
         assert!(matches!(out.answers[..], [(_, Answer::View(_))]));
         put(&mut member);
     }
+}
+
+#[test]
+fn only_a_snapshot_gets_the_last_commit_while_the_wal_stalls() {
+    let mut member = with_unwritten_put();
+    member.handle(Input::Synced(0));
+    for (token, command) in [(1, Command::View), (2, Command::Snapshot)] {
+        let mut out = member.handle(Input::Command { token, command });
+        member.applier.tick(member.now, &mut out);
+        assert!(out.answers.is_empty());
+    }
+    let out = member.handle(Input::WalStalled);
+    assert!(matches!(out.answers[..], [(2, Answer::LastCommit(_))]), "{:?}", out.answers);
+
+    let mut out = member.handle(Input::Synced(u64::MAX));
+    member.commit(&mut out);
+    assert!(matches!(out.answers[..], [(1, Answer::View(_))]), "{:?}", out.answers);
 }
 
 #[test]

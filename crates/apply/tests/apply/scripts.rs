@@ -124,6 +124,7 @@ impl State {
         }
         for (_, response) in out.answers {
             let _ = match response {
+                apply::Answer::LastCommit(_) => writeln!(text, "last commit"),
                 apply::Answer::View(view) => writeln!(text, "view revision={}", view.revision),
                 response => writeln!(text, "{response:?}"),
             };

@@ -275,6 +275,9 @@ impl EventLoop {
         let reactor = &mut self.reactor;
         let result = match response {
             apply::Answer::View(view) => service::maintenance::on_view(reactor, &call, view),
+            apply::Answer::LastCommit(file) => {
+                service::maintenance::stream_snapshot(reactor, &call, &file)
+            }
             apply::Answer::DiskFull => Err(service::maintenance::disk_full()),
             apply::Answer::Defragmented(result) => {
                 service::maintenance::on_defragmented(reactor, result)

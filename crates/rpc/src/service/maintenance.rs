@@ -171,7 +171,20 @@ pub(crate) fn snapshot(
     request: &[u8],
 ) -> Result<Next> {
     let _: pb::SnapshotRequest = decode(request)?;
-    submit::apply_command(reactor, call, apply::Command::View)
+    submit::apply_command(reactor, call, apply::Command::Snapshot)
+}
+
+/// Continues a `Snapshot`, which has waited for the database file.
+pub(crate) fn stream_snapshot(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    file: &Arc<bolt::ReadTx>,
+) -> Result<Next> {
+    // The file may have keys from after the user has lost the role.
+    access::check(reactor, call)?;
+    let version = reactor.link.state.storage_version.read().clone().unwrap_or_default();
+    let cursor = SnapshotCursor::new(file, version, reactor.now);
+    Ok(Next::Stream(CallStream::Snapshot(SnapshotStream { cursor: Some(cursor) })))
 }
 
 /// Continues a `Snapshot` or `Hash`, which has waited for a view of the backend.
@@ -180,13 +193,10 @@ pub(crate) fn on_view(
     call: &CallInfo,
     view: apply::SnapshotView,
 ) -> Result<Next> {
-    // The view may have keys from after the user has lost the role.
-    access::check(reactor, call)?;
     if call.rpc == api::service::Rpc::MaintenanceSnapshot {
-        let version = reactor.link.state.storage_version.read().clone().unwrap_or_default();
-        let cursor = SnapshotCursor::new(&view.tx, version, reactor.now);
-        return Ok(Next::Stream(CallStream::Snapshot(SnapshotStream { cursor: Some(cursor) })));
+        return stream_snapshot(reactor, call, &view.tx);
     }
+    access::check(reactor, call)?;
     let metrics = Arc::clone(&reactor.link.metrics);
     let header = Some(reactor.header(view.revision));
     Ok(spawn::blocking(reactor, call, Bytes::new(), move |frame, _| {
