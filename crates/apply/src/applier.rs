@@ -24,7 +24,7 @@ use crate::compactor::Compactor;
 use crate::deferred_ranges::DeferredRanges;
 use crate::deletion::PendingDeletion;
 use crate::entries::Observer;
-use crate::message::{Compacted, Input, Output, SnapshotView};
+use crate::message::{Answer, Compacted, Input, Output, SnapshotView};
 use crate::{AutoCompaction, DefragRatio, Stats};
 
 pub use learner::LearnerSpace;
@@ -302,10 +302,7 @@ impl Applier {
                 self.apply_all(&entries, now, out, observer);
             }
             Input::Synced(index) => self.handle_synced(index, out),
-            Input::WalStalled if self.held_batch.is_some() => {
-                let file = self.backend.reader().snapshot();
-                self.commit_waiters.serve_rescues(&file, &self.conf_state, out);
-            }
+            Input::WalStalled if self.held_batch.is_some() => self.serve_rescues(out),
             Input::WalStalled => {}
             Input::Command { token, command } => self.handle_command(token, command, now, out),
             Input::LeasesDue(due_leases) => self.encode_lease_requests(&due_leases, out),
@@ -352,6 +349,21 @@ impl Applier {
         self.synced_index = index;
         if let Some((_, batch)) = self.held_batch.take_if(|(last, _)| *last <= index) {
             out.commit = Some(batch);
+        }
+    }
+
+    /// Serves the requests that would wait for the commit of a batch that a stalled WAL holds.
+    #[cold]
+    fn serve_rescues(&mut self, out: &mut Output) {
+        let file = self.backend.reader().snapshot();
+        self.commit_waiters.serve_rescues(&file, &self.conf_state, out);
+        // The open batch has only part of a deletion's revision.
+        if !self.is_deleting() {
+            for token in self.commit_waiters.take_content_waiters() {
+                let contents = self.backend.contents();
+                let revision = self.store.revision();
+                out.answers.push((token, Answer::Uncommitted { contents, revision }));
+            }
         }
     }
 

@@ -2,7 +2,6 @@
 //! snapshots, physical compactions, views.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use backend::ConsistentIndex;
 use bytes::Bytes;
@@ -54,8 +53,8 @@ struct PhysicalCompaction {
 struct Waiter {
     token: u64,
     stage: BatchState,
-    /// Whether the last commit will do if the WAL stalls.
-    accepts_last_commit: bool,
+    /// Whether it goes on waiting if the WAL stalls.
+    needs_commit: bool,
 }
 
 /// The state of the batch that an operation waits for.
@@ -88,20 +87,8 @@ impl CommitWaiters {
         }
     }
 
-    pub(crate) fn wait_for_view(&mut self, token: u64) {
-        self.view_waiters.push(Waiter {
-            token,
-            stage: BatchState::Open,
-            accepts_last_commit: false,
-        });
-    }
-
-    pub(crate) fn wait_for_view_or_last_commit(&mut self, token: u64) {
-        self.view_waiters.push(Waiter {
-            token,
-            stage: BatchState::Open,
-            accepts_last_commit: true,
-        });
+    pub(crate) fn wait_for_view(&mut self, token: u64, needs_commit: bool) {
+        self.view_waiters.push(Waiter { token, stage: BatchState::Open, needs_commit });
     }
 
     pub(crate) fn queue_snapshot_transfer(&mut self, message: Message) {
@@ -274,22 +261,23 @@ impl CommitWaiters {
         }
     }
 
-    /// Serves snapshots and defragmentations from the last commit, because a stalled WAL allows no
-    /// further one. The member is behind in any case, and an operator may need what it has.
+    /// Serves snapshots for members and defragmentations from the last commit, because a stalled
+    /// WAL allows no further one.
     pub(crate) fn serve_rescues(
         &mut self,
-        file: &Arc<bolt::ReadTx>,
+        file: &bolt::ReadTx,
         conf_state: &ConfState,
         out: &mut Output,
     ) {
         self.send_without_commit(file, conf_state);
-        if self.has_first_commit {
-            for waiter in self.view_waiters.extract_if(.., |waiter| waiter.accepts_last_commit) {
-                out.answers.push((waiter.token, Answer::LastCommit(Arc::clone(file))));
-            }
-        }
         self.defrag_queue.handle_frozen();
         self.start_defragment(out);
+    }
+
+    /// Removes the requests that can do without a commit, and returns their tokens.
+    pub(crate) fn take_content_waiters(&mut self) -> Vec<u64> {
+        let is_ready = |waiter: &mut Waiter| self.has_first_commit && !waiter.needs_commit;
+        self.view_waiters.extract_if(.., is_ready).map(|waiter| waiter.token).collect()
     }
 
     /// Sends the database file as of its last commit to the members that need a snapshot. They get

@@ -62,12 +62,12 @@ pub enum Command {
     KeysOfLease(i64),
     /// Lists all leases for this user. The response is [`Answer::Leases`].
     LeaseLeases(auth::Identity),
-    /// Gets a committed view of the whole backend with everything applied so far, as for Hash.
-    /// The response is [`Answer::View`] or [`Answer::DiskFull`].
+    /// Gets a committed view of the whole backend with everything applied so far. The response is
+    /// [`Answer::View`] or [`Answer::DiskFull`].
     View,
-    /// Like [`Command::View`], for a client's snapshot. If the WAL has stalled, the response is
-    /// [`Answer::LastCommit`], so that an operator can rescue what the member has.
-    Snapshot,
+    /// Like [`Command::View`], for a client's snapshot or hash. If a stalled WAL allows no commit,
+    /// the response is [`Answer::Uncommitted`], so that an operator can rescue what the member has.
+    Contents,
     /// Rewrites the backend file without free pages. The response is [`Answer::Defragmented`].
     Defragment,
     /// Like [`Command::Defragment`], for an automatic defragmentation. Does nothing unless an
@@ -91,8 +91,13 @@ pub enum Answer {
     Prepared(Result<Box<Draft>, api::Error>),
     /// A committed view of the backend.
     View(SnapshotView),
-    /// The database file as of its last commit, which lacks what was applied since.
-    LastCommit(Arc<bolt::ReadTx>),
+    /// Everything that was applied, of which the database file lacks a part.
+    Uncommitted {
+        /// The records.
+        contents: backend::Contents,
+        /// The store's revision in them.
+        revision: i64,
+    },
     /// No view is available, because a commit is blocked on a full disk.
     DiskFull,
     /// The result of a defragmentation.

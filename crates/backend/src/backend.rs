@@ -8,8 +8,9 @@ use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 use platform::{Disk, Open};
 
+use crate::overlay::Overlay;
 use crate::reader::Layers;
-use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
+use crate::{Batch, Bucket, Committed, Committer, Contents, Error, LastRequest, Reader};
 
 /// The options of a backend. [`Options::default`] has etcd's values.
 #[derive(Clone, Debug)]
@@ -95,8 +96,8 @@ pub struct Backend {
     in_flight_batch: Option<u64>,
     last_batch_id: u64,
     consistent_index: ConsistentIndex,
-    /// The consistent index in the batch that was frozen last, or in the file if there was none.
-    frozen_consistent_index: ConsistentIndex,
+    /// The consistent index that was last written to a batch, or that of the file.
+    written_consistent_index: ConsistentIndex,
     last_request: Option<LastRequest>,
     /// See [`Backend::set_leaves`].
     verified_leaves: Option<Box<bolt::Leaves>>,
@@ -166,7 +167,7 @@ impl Backend {
             in_flight_batch: None,
             last_batch_id: 0,
             consistent_index,
-            frozen_consistent_index: consistent_index,
+            written_consistent_index: consistent_index,
             last_request: None,
             verified_leaves: None,
         })
@@ -320,15 +321,7 @@ impl Backend {
         if self.in_flight_batch.is_some() {
             return None;
         }
-        if self.consistent_index != self.frozen_consistent_index {
-            let ConsistentIndex { index, term } = self.consistent_index;
-            let encode_u64 = |encode_u64: u64| Bytes::copy_from_slice(&encode_u64.to_be_bytes());
-            let mut writer = self.write();
-            writer.put(Bucket::Meta, CONSISTENT_INDEX_KEY, encode_u64(index));
-            writer.put(Bucket::Meta, TERM_KEY, encode_u64(term));
-            drop(writer);
-            self.frozen_consistent_index = self.consistent_index;
-        }
+        self.write_consistent_index();
         if self.pending == 0 {
             return None;
         }
@@ -352,6 +345,29 @@ impl Backend {
             last_request: self.last_request,
             verified_leaves: self.verified_leaves.take(),
         })
+    }
+
+    /// Everything that was written, without a commit.
+    pub fn contents(&mut self) -> Contents {
+        self.write_consistent_index();
+        let layers = self.reader.layers_mut();
+        let mut buffered = Overlay::default();
+        for batch in layers.frozen.as_deref().into_iter().chain([&layers.open]) {
+            buffered.extend(batch);
+        }
+        Contents { file: Arc::new((*layers.file).clone()), buffered: Arc::new(buffered) }
+    }
+
+    fn write_consistent_index(&mut self) {
+        if self.consistent_index != self.written_consistent_index {
+            let ConsistentIndex { index, term } = self.consistent_index;
+            let encode = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
+            let mut writer = self.write();
+            writer.put(Bucket::Meta, CONSISTENT_INDEX_KEY, encode(index));
+            writer.put(Bucket::Meta, TERM_KEY, encode(term));
+            drop(writer);
+            self.written_consistent_index = self.consistent_index;
+        }
     }
 
     /// Handles the result of a commit or of a defragmentation. From then on, readers see the new

@@ -133,7 +133,7 @@ impl<D: Disk> Committer<D> {
             }
             batch.overlay.write(
                 bucket,
-                &mut tx,
+                tx.create_bucket_if_missing(bucket.name())?,
                 |_| true,
                 || on_step(CommitStep::RecordsRemoved),
             )?;

@@ -108,7 +108,8 @@ impl<D: Disk> Defrag<D> {
         for bucket in crate::Bucket::ALL {
             if self.copier.has_passed(&[bucket.name()]) {
                 let is_copied = |key: &[u8]| self.copier.has_passed(&[bucket.name(), key]);
-                overlay.write(bucket, &mut tx, is_copied, || ())?;
+                let file_bucket = tx.create_bucket_if_missing(bucket.name())?;
+                overlay.write(bucket, file_bucket, is_copied, || ())?;
             }
         }
         Ok(tx.commit()?)

@@ -3,6 +3,7 @@
 use bolt::{Checked, Item};
 
 use crate::backend::{CONSISTENT_INDEX_KEY, TERM_KEY};
+use crate::overlay::Overlay;
 use crate::{Bucket, Error};
 
 /// The CRC-32C over every bucket's name and then its keys and values, in order.
@@ -27,17 +28,40 @@ impl FileHash {
 /// `skip` selects records that are left out, by bucket and key: [`skip_local`] for etcd's Hash RPC,
 /// which compares members.
 pub fn hash(tx: &bolt::ReadTx, skip: impl Fn(&[u8], &[u8]) -> bool) -> Result<u32, Error> {
+    hash_with(tx, &Overlay::default(), skip)
+}
+
+/// The [`hash`] that the database would have after a commit of `buffered`.
+pub(crate) fn hash_with(
+    tx: &bolt::ReadTx,
+    buffered: &Overlay,
+    skip: impl Fn(&[u8], &[u8]) -> bool,
+) -> Result<u32, Error> {
     let mut hash = FileHash::default();
     let mut buckets = tx.root()?.cursor();
     while let Some(Item { key: bucket, .. }) = buckets.next()? {
         let Some(contents) = buckets.bucket()? else { continue };
         hash.add(Checked::Bucket(bucket));
-        let mut records = contents.cursor().in_bulk();
-        while let Some(Item { key, value, .. }) = records.next()? {
-            if !skip(bucket, key) {
+        let mut add = |key: &[u8], value: Option<&[u8]>| {
+            if let Some(value) = value.filter(|_| !skip(bucket, key)) {
                 hash.add(Checked::Record { bucket, key, value });
             }
+        };
+        let mut changes = Bucket::ALL
+            .into_iter()
+            .filter(|known| known.name() == bucket)
+            .flat_map(|known| buffered.bucket(known).iter_from(b""))
+            .map(|(key, value)| (key.as_slice(), value.as_deref()))
+            .peekable();
+        let mut records = contents.cursor().in_bulk();
+        while let Some(Item { key, value, .. }) = records.next()? {
+            while let Some((earlier, value)) = changes.next_if(|(changed, _)| *changed < key) {
+                add(earlier, value);
+            }
+            let change = changes.next_if(|(changed, _)| *changed == key);
+            add(key, change.map_or(Some(value), |(_, value)| value));
         }
+        changes.for_each(|(key, value)| add(key, value));
     }
     Ok(hash.0)
 }

@@ -22,6 +22,7 @@
 mod backend;
 mod bucket;
 mod committer;
+mod contents;
 mod defrag;
 mod hash;
 mod last_request;
@@ -37,6 +38,7 @@ pub use backend::{
 pub use bolt::{CorruptedPage, Leaves};
 pub use bucket::Bucket;
 pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
+pub use contents::Contents;
 pub use defrag::defrag_space;
 pub use hash::{FileHash, hash, skip_local};
 pub use last_request::LastRequest;

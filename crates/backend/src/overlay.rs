@@ -75,20 +75,28 @@ impl Overlay {
             .sum()
     }
 
+    /// Adds the records of a later batch.
+    pub(crate) fn extend(&mut self, later: &Self) {
+        for (records, later) in self.buckets.iter_mut().zip(&later.buckets) {
+            for (key, value) in later.iter_from(b"") {
+                records.set(key.as_slice(), value.clone());
+            }
+        }
+    }
+
     /// Sets and removes the records of a bucket in a file, in ascending order while `should_write`
-    /// holds for their keys. Creates the bucket if it is missing. Calls `on_deletes` after every
-    /// [`knobs::COMMIT_DELETES_PER_STEP`] removals.
-    pub(crate) fn write<D: platform::Disk>(
+    /// holds for their keys. Calls `on_deletes` after every [`knobs::COMMIT_DELETES_PER_STEP`]
+    /// removals.
+    pub(crate) fn write(
         &self,
         bucket: Bucket,
-        tx: &mut bolt::WriteTx<'_, D>,
+        mut file_bucket: bolt::BucketMut<'_>,
         should_write: impl Fn(&[u8]) -> bool,
         mut on_deletes: impl FnMut(),
     ) -> Result<(), bolt::Error> {
         let records = || {
             self.bucket(bucket).iter_from(b"").take_while(|(key, _)| should_write(key.as_slice()))
         };
-        let mut file_bucket = tx.create_bucket_if_missing(bucket.name())?;
         file_bucket
             .set_fill_percent(bucket.fill_percent(records().any(|(_, value)| value.is_some())));
         let mut deletes = Vec::new();
@@ -118,7 +126,7 @@ impl Overlay {
 }
 
 impl BucketBuffer {
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.appended.is_empty() && self.unordered.is_empty()
     }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use crate::bulk::BulkRead;
+use crate::layout::Meta;
 use crate::scrub::{Medium, Scrub};
 use crate::{Error, ReadTx};
 
@@ -13,7 +14,7 @@ const STEP_BYTES: u64 = 1 << 20;
 /// Makes [`Image::verify`] cover the whole file.
 const ALL_BYTES: u64 = u64::MAX;
 
-/// A complete database of [`ReadTx::size`] bytes. Both meta pages are generated for this state, so
+/// A complete database of [`Image::size`] bytes. Both meta pages are generated for this state, so
 /// that later commits have no influence. Pages that this state does not use contain whatever the
 /// file contains at the moment.
 ///
@@ -23,6 +24,9 @@ const ALL_BYTES: u64 = u64::MAX;
 #[derive(Debug)]
 pub struct Image {
     tx: ReadTx,
+    meta: Meta,
+    /// The pages of an [`Amendment`](crate::Amendment), which follow those of `tx`.
+    appended: Vec<u8>,
     scrub: Scrub,
     bulk: Option<BulkRead>,
     /// The file's count of repairs when the image was made.
@@ -35,6 +39,8 @@ impl ReadTx {
     pub fn image(&self) -> Image {
         Image {
             tx: self.clone(),
+            meta: self.pages().meta,
+            appended: Vec::new(),
             scrub: Scrub::new(Medium::Map),
             bulk: BulkRead::new(self.pages()),
             repair_count: self.pages().repair_count.load(Ordering::SeqCst),
@@ -43,10 +49,15 @@ impl ReadTx {
 }
 
 impl Image {
+    pub(crate) fn extended(self, meta: Meta, appended: Vec<u8>) -> Self {
+        assert_eq!(meta.size(), self.tx.size() + appended.len() as u64, "the pages are adjacent");
+        Self { meta, appended, ..self }
+    }
+
     /// The length in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.tx.size()
+        self.meta.size()
     }
 
     /// Fills `buf` with the bytes from `offset` on. Returns how many were read, which is 0 only at
@@ -61,6 +72,16 @@ impl Image {
         } else {
             self.verify(self.due_bytes(offset + len as u64))?;
         }
+        let file_len = self.tx.size().saturating_sub(offset).min(len as u64) as usize;
+        let (of_file, of_memory) = buf[..len].split_at_mut(file_len);
+        let start = offset.saturating_sub(self.tx.size()) as usize;
+        of_memory.copy_from_slice(&self.appended[start..][..of_memory.len()]);
+        self.read_file_at(offset, of_file)?;
+        Ok(len)
+    }
+
+    fn read_file_at(&mut self, offset: u64, buf: &mut [u8]) -> Result<(), Error> {
+        let len = buf.len();
         if let Some(bulk) = &mut self.bulk {
             bulk.before_bytes(offset..offset + len as u64);
         }
@@ -68,21 +89,20 @@ impl Image {
         let mut copied = 0;
         while copied < len {
             let position = offset + copied as u64;
-            let rest = &mut buf[copied..len];
+            let rest = &mut buf[copied..];
             let id = position / page_size;
             let page_offset = (position % page_size) as usize;
             if id >= 2 {
                 // Read the file and not the map: a page that is free in this state may be written
                 // at this moment, which the map's contract does not allow.
                 let read = self.tx.pages().source.read_exact_at(rest, position);
-                read.map_err(Error::disk("read", self.tx.path()))?;
-                return Ok(len);
+                return read.map_err(Error::disk("read", self.tx.path()));
             }
             let chunk_len = rest.len().min(page_size as usize - page_offset);
             rest[..chunk_len].copy_from_slice(&self.meta_page(id)[page_offset..][..chunk_len]);
             copied += chunk_len;
         }
-        Ok(copied)
+        Ok(())
     }
 
     /// How many bytes of pages must be verified when the image is read up to `end`.
@@ -121,7 +141,7 @@ impl Image {
     fn meta_page(&self, id: u64) -> Vec<u8> {
         // The second meta page gets a lower transaction ID, so that both are valid and the first
         // one is used.
-        let mut meta = self.tx.pages().meta;
+        let mut meta = self.meta;
         meta.txid = meta.txid.saturating_sub(id);
         let mut page = meta.encode(id);
         page.resize(meta.page_size as usize, 0);

@@ -84,7 +84,7 @@ pub use repair::LEAF_PAGES_MAX;
 pub use scrub::{CorruptedPage, Medium, Scrub};
 pub use shape::{MalformedPage, malformed_pages};
 pub use stats::{BucketStats, PageStats, Stats, stats};
-pub use write::{BucketMut, WriteTx};
+pub use write::{Amendment, BucketMut, WriteTx};
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 32_768;

@@ -20,15 +20,27 @@ pub(crate) struct PageBuffer {
     data: Vec<u8>,
     /// The ID of each page, and its range in `data`.
     entries: Vec<(u64, Range<usize>)>,
+    /// Whether the pages are not meant for the file.
+    is_unbounded: bool,
 }
 
 impl PageBuffer {
+    /// A buffer that is never full.
+    pub(crate) fn unbounded() -> Self {
+        Self { is_unbounded: true, ..Self::default() }
+    }
+
+    /// The pages in the order in which they were added.
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        self.data
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.data.len() >= FULL_BYTES
+        self.data.len() >= FULL_BYTES && !self.is_unbounded
     }
 
     /// Adds the page that `encode` appends, padded to `len` bytes, and returns it.
@@ -43,7 +55,7 @@ impl PageBuffer {
 
     /// Writes the pages to the file of `pages` without an fsync, and empties the buffer.
     pub(crate) fn flush(&mut self, pages: &Pages) -> Result<(), Error> {
-        let Self { data, entries } = self;
+        let Self { data, entries, .. } = self;
         let page_size = u64::from(pages.meta.page_size);
         entries.sort_unstable_by_key(|(id, _)| *id);
         let mut gathered = Vec::new();

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use platform::Disk;
 
 use crate::db::Db;
+use crate::freelist::Freelist;
 use crate::layout::{FREELIST_NONE, Meta, Page, Pointer, StoredBucket};
 use crate::node::{LeafValue, Node};
+use crate::page_buffer::PageBuffer;
 use crate::pages::Pages;
 use crate::spill::{self, Spill};
 use crate::walk::Walk;
-use crate::{Error, KEY_BYTES_MAX, MalformedPage, VALUE_BYTES_MAX};
+use crate::{Error, Image, KEY_BYTES_MAX, MalformedPage, ReadTx, VALUE_BYTES_MAX};
 
 /// How full a split leaves pages by default, as in bbolt.
 const FILL_PERCENT_DEFAULT: f64 = 0.5;
@@ -27,6 +29,14 @@ pub struct WriteTx<'db, D: Disk> {
     is_balanced: bool,
     /// Whether the file is checksummed after the commit.
     has_checksums: bool,
+}
+
+/// Changes to a committed state that go only into an [`Image`], and never into the file.
+#[derive(Debug)]
+pub struct Amendment {
+    tx: ReadTx,
+    root: BucketState,
+    base: BaseState,
 }
 
 /// The state from which a transaction starts, and the pages of it that the transaction replaces.
@@ -167,6 +177,41 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         db.publish(meta, base.freed_extents)?;
         db.end_commit(buffer);
         Ok(db)
+    }
+}
+
+impl Amendment {
+    /// Begins to change the state `tx`.
+    #[must_use]
+    pub fn new(tx: &ReadTx) -> Self {
+        let base = BaseState { pages: tx.pages().clone(), freed_extents: BTreeMap::new() };
+        Self { tx: tx.clone(), root: BucketState::in_file(base.pages.meta.root), base }
+    }
+
+    /// The top-level bucket `name`, created if it is missing.
+    pub fn create_bucket_if_missing(&mut self, name: &[u8]) -> Result<BucketMut<'_>, Error> {
+        BucketMut { state: &mut self.root, base: &mut self.base }.into_bucket_or_new(name)
+    }
+
+    /// The changed state. Its new pages stay in memory, and follow those of the file.
+    pub fn into_image(self) -> Result<Image, Error> {
+        let Self { tx, mut root, mut base } = self;
+        root.rebalance(&mut base)?;
+        let mut meta = base.pages.meta;
+        let mut spill = Spill {
+            pages: &base.pages,
+            freelist: &mut Freelist::from_spans(&[]),
+            freed_extents: &mut base.freed_extents,
+            txid: meta.txid,
+            has_checksums: meta.has_checksums(),
+            high_water: meta.high_water,
+            buffer: PageBuffer::unbounded(),
+        };
+        root.spill_children(&mut spill)?;
+        if let Some(root) = root.write_tree(&mut spill)? {
+            meta = Meta { root, high_water: spill.high_water, freelist: FREELIST_NONE, ..meta };
+        }
+        Ok(tx.image().extended(meta, spill.buffer.into_bytes()))
     }
 }
 

@@ -2,7 +2,6 @@
 //! a member serves from it.
 
 use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::healing::has_corrupt_record;
@@ -25,7 +24,7 @@ pub(crate) struct Backup {
     /// The member's revision at the request.
     min_revision: i64,
     /// Set during the download, while commits, defragmentations and snapshots go on.
-    view: Option<Arc<bolt::ReadTx>>,
+    view: Option<backend::Contents>,
 }
 
 impl World {
@@ -49,23 +48,16 @@ impl World {
         {
             host.backup =
                 Some(Backup { min_revision: process.reader.current_revision(), view: None });
-            process.command(TOKEN, apply::Command::Snapshot);
+            process.command(TOKEN, apply::Command::Contents);
             self.schedule(node);
         }
         let delay = self.rng.between(100 * MS, 3 * SECOND);
         self.after(delay, Action::Backup);
     }
 
-    pub(crate) fn start_download(&mut self, node: usize, view: Arc<bolt::ReadTx>) {
+    pub(crate) fn start_download(&mut self, node: usize, view: backend::Contents) {
         if let Some(backup) = &mut self.nodes[node].backup {
             backup.view = Some(view);
-        }
-    }
-
-    /// Downloads the file of a member whose WAL has stalled. It may be old, but must be whole.
-    pub(crate) fn start_rescue(&mut self, node: usize, file: Arc<bolt::ReadTx>) {
-        if let Some(backup) = &mut self.nodes[node].backup {
-            *backup = Backup { min_revision: 0, view: Some(file) };
         }
     }
 
@@ -73,11 +65,14 @@ impl World {
         &mut self,
         node: usize,
         min_revision: i64,
-        view: &bolt::ReadTx,
+        view: &backend::Contents,
     ) -> Result<(), Box<dyn Error>> {
-        let mut database = vec![0; view.size() as usize];
+        let mut database = Vec::new();
         let failures = self.nodes[node].disk.failures();
-        let read = view.image().read_at(0, &mut database);
+        let read = view.image().and_then(|mut image| {
+            database.resize(image.size() as usize, 0);
+            image.read_at(0, &mut database)
+        });
         if self.nodes[node].disk.failures() != failures
             || (read.is_err() && self.nodes[node].healing.has_lost_data)
         {

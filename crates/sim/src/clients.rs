@@ -405,11 +405,12 @@ impl World {
             }
             Output::WatchResponse(response) => self.handle_watch_response(node, response),
             Output::CommandResponse(backups::TOKEN, apply::Answer::View(view)) => {
-                self.start_download(node, view.tx)
+                self.start_download(node, view.tx.into())
             }
-            Output::CommandResponse(backups::TOKEN, apply::Answer::LastCommit(file)) => {
-                self.start_rescue(node, file)
-            }
+            Output::CommandResponse(
+                backups::TOKEN,
+                apply::Answer::Uncommitted { contents, .. },
+            ) => self.start_download(node, contents),
             Output::CommandResponse(backups::TOKEN, _) => self.nodes[node].backup = None,
             Output::CommandResponse(_, apply::Answer::DiskFull) => {}
             Output::CommandResponse(token, _) => self.handle_flushed(node, token),

@@ -29,12 +29,8 @@ impl Applier {
             Command::HashTables => {
                 Answer::Tables { index: self.applied.index, hash: self.hash_tables() }
             }
-            Command::View => {
-                self.commit_waiters.wait_for_view(token);
-                return;
-            }
-            Command::Snapshot => {
-                self.commit_waiters.wait_for_view_or_last_commit(token);
+            Command::View | Command::Contents => {
+                self.commit_waiters.wait_for_view(token, matches!(command, Command::View));
                 return;
             }
             Command::Defragment => {

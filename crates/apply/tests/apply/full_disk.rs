@@ -62,20 +62,25 @@ fn a_view_does_not_fail_while_commits_succeed_beside_a_blocked_wal() {
 }
 
 #[test]
-fn only_a_snapshot_gets_the_last_commit_while_the_wal_stalls() {
+fn a_client_gets_all_that_was_applied_while_the_wal_stalls() {
     let mut member = with_unwritten_put();
     member.handle(Input::Synced(0));
-    for (token, command) in [(1, Command::View), (2, Command::Snapshot)] {
+    for (token, command) in [(1, Command::View), (2, Command::Contents)] {
         let mut out = member.handle(Input::Command { token, command });
         member.applier.tick(member.now, &mut out);
         assert!(out.answers.is_empty());
     }
-    let out = member.handle(Input::WalStalled);
-    assert!(matches!(out.answers[..], [(2, Answer::LastCommit(_))]), "{:?}", out.answers);
+    let stalled = member.handle(Input::WalStalled);
+    let [(2, Answer::Uncommitted { contents, revision })] = &stalled.answers[..] else {
+        panic!("{:?}", stalled.answers)
+    };
 
     let mut out = member.handle(Input::Synced(u64::MAX));
     member.commit(&mut out);
-    assert!(matches!(out.answers[..], [(1, Answer::View(_))]), "{:?}", out.answers);
+    let [(1, Answer::View(view))] = &out.answers[..] else { panic!("{:?}", out.answers) };
+    assert_eq!(*revision, view.revision);
+    let committed = backend::hash(&view.tx, backend::skip_local).expect("a hash");
+    assert_eq!(contents.hash().expect("a hash"), committed);
 }
 
 #[test]

@@ -124,7 +124,6 @@ impl State {
         }
         for (_, response) in out.answers {
             let _ = match response {
-                apply::Answer::LastCommit(_) => writeln!(text, "last commit"),
                 apply::Answer::View(view) => writeln!(text, "view revision={}", view.revision),
                 response => writeln!(text, "{response:?}"),
             };

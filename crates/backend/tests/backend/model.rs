@@ -7,10 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use backend::{
-    Backend, Batch, Bucket, Committed, Committer, ConsistentIndex, Options, Reader, Record,
+    Backend, Batch, Bucket, Committed, Committer, ConsistentIndex, Contents, Options, Reader,
+    Record,
 };
 use bytes::Bytes;
-use platform::{Disk, Fault, MemDisk, OsDisk};
+use platform::{Disk, Fault, File as _, MemDisk, Open, OsDisk};
 use proptest::prelude::*;
 
 use crate::defrag::commit;
@@ -215,6 +216,28 @@ fn verify(backend: &Backend, model: &Model) {
     }
 }
 
+/// Checks the image of these contents, and their hash if the file has had its first commit.
+fn verify_copy(contents: &Contents, model: &Model) {
+    const CHUNK_BYTES: usize = 5000;
+    let mut image = contents.image().expect("an image");
+    let mut bytes = vec![0; image.size() as usize];
+    for (offset, chunk) in (0..).step_by(CHUNK_BYTES).zip(bytes.chunks_mut(CHUNK_BYTES)) {
+        assert_eq!(image.read_at(offset, chunk).expect("a read"), chunk.len());
+    }
+    let disk = MemDisk::new();
+    disk.create_dir_all(Path::new("/d"), 0o700).expect("a directory");
+    let file = disk.open(Path::new(PATH), Open::Create(0o600)).expect("a file");
+    file.write_all_at(&bytes, 0).expect("a write");
+    let (copy, _committer) = open(&disk);
+    verify(&copy, model);
+    let file = copy.reader().snapshot();
+    assert!(bolt::check(&file).is_empty());
+    if copy.pending() == 0 {
+        let hash = backend::hash(&file, backend::skip_local).expect("a hash");
+        assert_eq!(contents.hash().expect("a hash"), hash);
+    }
+}
+
 fn verify_records(backend: &Backend, model: &Model, keys: &[(Bucket, Vec<u8>)]) {
     let mut next = 0;
     let visit = |index: usize, value: Option<Record<'_>>| {
@@ -242,11 +265,13 @@ proptest! {
             harness.step(op);
         }
         verify(&harness.backend, &harness.model);
+        let contents = harness.backend.contents();
         for op in [Op::Commit, Op::Committed, Op::Freeze, Op::Commit, Op::Committed] {
             harness.step(&op);
             verify(&harness.backend, &harness.model);
         }
         prop_assert!(bolt::check(&harness.backend.reader().snapshot()).is_empty());
+        verify_copy(&contents, &harness.model);
         for (zero_copy_values, expected) in &harness.zero_copy_values {
             prop_assert_eq!(zero_copy_values, expected, "what is lent stays as it is");
         }

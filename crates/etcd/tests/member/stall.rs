@@ -80,15 +80,28 @@ fn a_member_whose_wal_stalls_serves_the_rescues_of_root() {
     enable(&cluster.server(1).client());
     let token = login(cluster.server(0), "root");
     let client = |number| cluster.server(number).client().with(&token);
-    // Only the WAL stalls, because a snapshot needs a commit of the database, as in etcd.
+    // Only the WAL stalls, because a defragmentation writes the database, as in etcd.
     let pid = cluster.server(0).pid();
     let _stall = Injection::on_threads(pid, &["disk"], "fdatasync", "delay_enter=3600000000")
         .expect("strace attaches");
-    client(1).put(b"a", b"v").expect("a quorum");
+    let value = b"a write that only the others have synced";
+    let revision = client(1).put(b"a", value).expect("a quorum");
 
     let stalled = client(0);
+    // The first request catches up, unless the member has already stopped applying.
+    let hash: pb::HashResponse =
+        stalled.call("Maintenance/Hash", &pb::HashRequest {}).expect("a hash");
+    let is_applied = testkit::etcd::revision(hash.header) == revision;
     let mut snapshot = stalled.stream("Maintenance/Snapshot", &pb::SnapshotRequest {});
-    while snapshot.next::<pb::SnapshotResponse>().expect("a chunk").remaining_bytes > 0 {}
+    let mut file = Vec::new();
+    loop {
+        let chunk: pb::SnapshotResponse = snapshot.next().expect("a chunk");
+        file.extend(chunk.blob);
+        if chunk.remaining_bytes == 0 {
+            break;
+        }
+    }
+    assert_eq!(file.windows(value.len()).any(|bytes| bytes == value), is_applied);
     let defragmented = stalled.call("Maintenance/Defragment", &pb::DefragmentRequest {});
     defragmented.map(|_: pb::DefragmentResponse| ()).expect("a defragmentation");
     let request = pb::MoveLeaderRequest { target_id };

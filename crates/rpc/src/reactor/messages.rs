@@ -274,9 +274,11 @@ impl EventLoop {
         let is_open = self.is_open(call.key);
         let reactor = &mut self.reactor;
         let result = match response {
-            apply::Answer::View(view) => service::maintenance::on_view(reactor, &call, view),
-            apply::Answer::LastCommit(file) => {
-                service::maintenance::stream_snapshot(reactor, &call, &file)
+            apply::Answer::View(view) => {
+                service::maintenance::on_contents(reactor, &call, view.tx.into(), view.revision)
+            }
+            apply::Answer::Uncommitted { contents, revision } => {
+                service::maintenance::on_contents(reactor, &call, contents, revision)
             }
             apply::Answer::DiskFull => Err(service::maintenance::disk_full()),
             apply::Answer::Defragmented(result) => {

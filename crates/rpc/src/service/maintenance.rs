@@ -140,7 +140,7 @@ pub(crate) fn on_leader_moved(reactor: &mut ReactorState) -> Result<Next> {
 /// `Hash`: the hash of the whole backend.
 pub(crate) fn hash(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::HashRequest = decode_for_voter(reactor, request)?;
-    submit::apply_command(reactor, call, apply::Command::View)
+    submit::apply_command(reactor, call, apply::Command::Contents)
 }
 
 /// `HashKV`: computed on another thread, because it reads every key-value pair.
@@ -171,38 +171,29 @@ pub(crate) fn snapshot(
     request: &[u8],
 ) -> Result<Next> {
     let _: pb::SnapshotRequest = decode(request)?;
-    submit::apply_command(reactor, call, apply::Command::Snapshot)
+    submit::apply_command(reactor, call, apply::Command::Contents)
 }
 
-/// Continues a `Snapshot`, which has waited for the database file.
-pub(crate) fn stream_snapshot(
+/// Continues a `Snapshot` or `Hash`, which has waited for the backend's contents at `revision`.
+pub(crate) fn on_contents(
     reactor: &mut ReactorState,
     call: &CallInfo,
-    file: &Arc<bolt::ReadTx>,
+    contents: backend::Contents,
+    revision: i64,
 ) -> Result<Next> {
-    // The file may have keys from after the user has lost the role.
+    // They may have keys from after the user has lost the role.
     access::check(reactor, call)?;
-    let version = reactor.link.state.storage_version.read().clone().unwrap_or_default();
-    let cursor = SnapshotCursor::new(file, version, reactor.now);
-    Ok(Next::Stream(CallStream::Snapshot(SnapshotStream { cursor: Some(cursor) })))
-}
-
-/// Continues a `Snapshot` or `Hash`, which has waited for a view of the backend.
-pub(crate) fn on_view(
-    reactor: &mut ReactorState,
-    call: &CallInfo,
-    view: apply::SnapshotView,
-) -> Result<Next> {
     if call.rpc == api::service::Rpc::MaintenanceSnapshot {
-        return stream_snapshot(reactor, call, &view.tx);
+        let version = reactor.link.state.storage_version.read().clone().unwrap_or_default();
+        let cursor = SnapshotCursor::new(contents, version, reactor.now);
+        return Ok(Next::Stream(CallStream::Snapshot(SnapshotStream { cursor: Some(cursor) })));
     }
-    access::check(reactor, call)?;
     let metrics = Arc::clone(&reactor.link.metrics);
-    let header = Some(reactor.header(view.revision));
+    let header = Some(reactor.header(revision));
     Ok(spawn::blocking(reactor, call, Bytes::new(), move |frame, _| {
         let started_at = Instant::now();
-        let hash = backend::hash(&view.tx, backend::skip_local)
-            .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
+        let hash =
+            contents.hash().map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
         metrics.mvcc_hash_duration_seconds.observe(started_at.elapsed().as_secs_f64());
         let response = pb::HashResponse { header, hash };
         frame.set_message(&response).map(|_| ()).map_err(unary_too_large)

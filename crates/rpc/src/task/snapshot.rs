@@ -16,7 +16,9 @@ const BLOB_BYTES: usize = 32 << 10;
 
 /// The position up to which a snapshot was read.
 pub(crate) struct SnapshotCursor {
-    image: bolt::Image,
+    contents: backend::Contents,
+    /// The first read makes it, because that may take a while.
+    image: Option<bolt::Image>,
     offset: u64,
     /// On a CPU without instructions for SHA-256, aws-lc hashes twice as fast as the crate `sha2`.
     hasher: Context,
@@ -42,9 +44,10 @@ impl fmt::Debug for SnapshotCursor {
 
 impl SnapshotCursor {
     /// Starts a snapshot of a backend with this storage version.
-    pub(crate) fn new(tx: &bolt::ReadTx, version: String, now: Instant) -> Box<Self> {
+    pub(crate) fn new(contents: backend::Contents, version: String, now: Instant) -> Box<Self> {
         Box::new(Self {
-            image: tx.image(),
+            contents,
+            image: None,
             offset: 0,
             hasher: Context::new(&SHA256),
             version,
@@ -56,17 +59,15 @@ impl SnapshotCursor {
 
     /// Reads the next chunks, which blocks the thread.
     pub(crate) fn read(&mut self) -> Result<(), Status> {
-        let size = self.image.size();
+        let image = match &mut self.image {
+            Some(image) => image,
+            empty => empty.insert(self.contents.image().map_err(read_failure)?),
+        };
+        let size = image.size();
         let yielder = Yielder::default();
         while self.blobs.len() < knobs::SNAPSHOT_READ_AHEAD_BLOBS.get() && self.offset < size {
             let mut blob = vec![0; BLOB_BYTES];
-            let read = self.image.read_at(self.offset, &mut blob).map_err(|error| match error {
-                bolt::Error::Corrupted(_) => {
-                    tracing::error!(%error, "failed to read the backend for a snapshot");
-                    crate::service::corruption_status()
-                }
-                _ => Status::new(Code::Unknown, error.to_string()),
-            })?;
+            let read = image.read_at(self.offset, &mut blob).map_err(read_failure)?;
             if read == 0 {
                 break;
             }
@@ -103,5 +104,15 @@ impl SnapshotCursor {
     /// How long the whole snapshot took; `None` before its last chunk, the hash, was read.
     pub(crate) fn total_duration(&self) -> Option<Duration> {
         if self.is_done { Some(self.started_at.elapsed()) } else { None }
+    }
+}
+
+fn read_failure(error: bolt::Error) -> Status {
+    match error {
+        bolt::Error::Corrupted(_) => {
+            tracing::error!(%error, "failed to read the backend for a snapshot");
+            crate::service::corruption_status()
+        }
+        _ => Status::new(Code::Unknown, error.to_string()),
     }
 }
