@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use crate::Table;
+
 /// The low bits of the value have the remaining milliseconds, which may be about two years. The
 /// others have the term.
 const MILLIS_BITS: u32 = 36;
@@ -30,6 +32,12 @@ impl Succession {
     pub(crate) fn inherited(self, remaining_ttl: i64) -> Option<Duration> {
         let (term, remaining) = decode(remaining_ttl)?;
         (self.trusted_since..self.term).contains(&term).then_some(remaining)
+    }
+
+    /// Whether a lease has a former leader's checkpoint that is still valid.
+    #[must_use]
+    pub fn inherits_from(self, table: &Table) -> bool {
+        table.leases.values().any(|lease| self.inherited(lease.remaining_ttl).is_some())
     }
 
     /// Whether this leader has written a checkpoint.

@@ -27,19 +27,19 @@ pub(crate) struct Terms {
     led: Option<(u64, u32)>,
     /// The same ticks for the leader before it.
     previous_ticks: Option<u32>,
-    /// Whether the member has started as the only voter, which has led the term before.
+    /// Whether the member has started again, and so may have seen terms that it has forgotten.
     is_resumed: bool,
 }
 
 impl Terms {
-    /// The terms of an only voter that has led `term`, and starts again. If etcd has run meanwhile,
-    /// this is etcd's term, which has no checkpoints.
+    /// The terms of a member that starts again in `term`. If etcd has led that term, no checkpoint
+    /// names it, so it may count as trusted.
     pub(crate) fn resuming(term: u64) -> Self {
         Self { term, is_trusted: true, trusted_since: term, is_resumed: true, ..Self::default() }
     }
 
-    /// Returns whether `term` is the latest.
-    fn enter(&mut self, term: u64) -> bool {
+    /// Records a term, and returns whether it is the latest.
+    pub(crate) fn enter(&mut self, term: u64) -> bool {
         if term > self.term {
             if !self.is_trusted || term > self.term + 1 {
                 self.trusted_since = term;
@@ -82,6 +82,11 @@ impl Terms {
         if let Some((_, ticks)) = &mut self.led {
             *ticks = ticks.saturating_add(1);
         }
+    }
+
+    /// Whether the leader of the latest term, if it has one yet, writes checkpoints.
+    pub(crate) fn expects_checkpoints(&self) -> bool {
+        self.is_trusted || self.led.is_none_or(|(led_term, _)| led_term != self.term)
     }
 
     /// What this member knows as the leader of `term`. It expects its term to last about as long as

@@ -160,6 +160,7 @@ impl Replica {
             return;
         }
         self.leadership = leadership;
+        self.terms.enter(term);
         if leader == self.options.id {
             self.terms.trust(term);
         }

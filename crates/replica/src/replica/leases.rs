@@ -46,6 +46,13 @@ impl Replica {
         self.leases = Some(Box::new(leases));
     }
 
+    /// Whether a new leader has yet to replace the checkpoints of the terms before. A restart trusts
+    /// only those of its last term, so all voters that stop now would restart the TTLs.
+    pub(super) fn awaits_checkpoints(&self) -> bool {
+        let succession = self.terms.succession(self.leadership.term, &self.options);
+        self.terms.expects_checkpoints() && succession.inherits_from(&self.options.leases.table())
+    }
+
     /// Records that a voter has voted for a quorate member.
     pub(super) fn record_vote(&mut self, term: u64, voter: u64) {
         if voters(&self.node).any(|(id, _)| id == voter) {

@@ -135,9 +135,7 @@ impl Replica {
             Boot::Join => {}
             Boot::Restart { mut hard_state, before_first, entries, conf_state, applied: index } => {
                 applied = index;
-                if hard_state.vote == options.id && conf_state.voters == [options.id] {
-                    terms = Terms::resuming(hard_state.term);
-                }
+                terms = Terms::resuming(hard_state.term);
                 if !known_bug!("torn-write-revives-old-membership") {
                     hard_state.commit = hard_state.commit.max(last_settled_change(&entries));
                 }

@@ -38,10 +38,10 @@ impl Replica {
     }
 
     /// After [`Event::Stop`](crate::Event::Stop): whether this member is still the leader and
-    /// another member could take over.
+    /// another member could take over, or the new leader needs it to take over the leases.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        self.is_stopping && self.transferee().is_some()
+        self.is_stopping && (self.transferee().is_some() || self.awaits_checkpoints())
     }
 
     /// On the leader: the voter that takes over if it stops now.

@@ -15,6 +15,12 @@ fn led_by_etcd(term: u64) -> Event {
     Event::Peer(from(3, MessageType::Heartbeat, term))
 }
 
+fn campaign(id: u64, term: u64) -> Event {
+    // Without the context, a follower that has just heard its leader would ignore the request.
+    let request = from(id, MessageType::Vote, term);
+    Event::Peer(Message { reject_hint: 2, context: "CampaignTransfer".into(), ..request })
+}
+
 fn successor(applied: Vec<Bytes>, unapplied: Vec<Bytes>, events: Vec<Event>) -> Leader {
     let applied = [vec![grant(1, 60)], applied].concat();
     let mut leader = Leader::elected_after(applied, unapplied, &[2, 3], events);
@@ -28,11 +34,6 @@ fn stored(leader: &Leader) -> i64 {
 
 #[test]
 fn a_checkpoint_counts_only_if_etcd_cannot_have_led_since() {
-    // Without the context, a follower that has just heard its leader would ignore the request.
-    let campaign = |id, term| {
-        let request = from(id, MessageType::Vote, term);
-        Event::Peer(Message { reject_hint: 2, context: "CampaignTransfer".into(), ..request })
-    };
     let app_of_2 = Event::Peer(Message { index: 1, log_term: 1, ..from(2, MessageType::App, 3) });
     let cases = [
         ("the next term", vec![led_by_quorate(2)], 4),
@@ -118,14 +119,44 @@ fn a_keep_alive_waits_for_one_entry_in_a_term() {
 }
 
 #[test]
-fn an_election_after_a_long_term_or_a_start_causes_no_checkpoints() {
+fn an_election_after_a_long_term_causes_no_checkpoints() {
     let long_term = (0..3000).flat_map(|_| [led_by_quorate(2), Event::Tick]).collect();
-    for events in [long_term, Vec::new()] {
-        let mut leader = successor(Vec::new(), Vec::new(), events);
-        let committed = leader.replica.committed();
-        leader.wait(60.0);
-        assert_eq!(leader.replica.committed(), committed);
-    }
+    let mut leader = successor(Vec::new(), Vec::new(), long_term);
+    let committed = leader.replica.committed();
+    leader.wait(60.0);
+    assert_eq!(leader.replica.committed(), committed);
+}
+
+#[test]
+fn the_first_leader_after_a_restart_resumes_and_writes_checkpoints() {
+    assert_eq!(successor(vec![left(1, 5)], Vec::new(), Vec::new()).remaining(1), 4);
+
+    let mut leader = successor(Vec::new(), Vec::new(), Vec::new());
+    leader.wait(30.0);
+    let checkpoint = checkpoint(1, stored(&leader));
+    assert!(successor(vec![checkpoint], Vec::new(), vec![led_by_quorate(2)]).remaining(1) < 45);
+}
+
+#[test]
+fn a_stopping_member_waits_for_the_checkpoints_of_the_next_leader_unless_that_runs_etcd() {
+    let stepping_down = |event| {
+        let mut leader = successor(vec![left(2, 5)], Vec::new(), vec![led_by_quorate(2)]);
+        leader.wait(0.2);
+        leader.run(Event::Stop);
+        leader.run(event);
+        leader
+    };
+    assert!(!stepping_down(led_by_etcd(4)).replica.is_handing_over());
+
+    let mut former = stepping_down(campaign(2, 4));
+    assert!(former.replica.is_handing_over());
+    former.run(led_by_quorate(4));
+    assert!(former.replica.is_handing_over());
+    let index = former.replica.committed();
+    let entries = vec![Entry { term: 4, index: index + 1, data: left(4, 4), ..Entry::default() }];
+    let append = from(2, MessageType::App, 4);
+    former.run(Event::Peer(Message { index, log_term: 3, commit: index + 1, entries, ..append }));
+    assert!(!former.replica.is_handing_over());
 }
 
 #[test]
