@@ -106,8 +106,8 @@ struct CachedConfig {
     authorities: Option<Arc<Authorities>>,
     sessions: Arc<SessionValidity>,
     config: Arc<ServerConfig>,
-    /// For clients that prefer P-384. It shares the sessions of `config`.
-    p384_config: Arc<ServerConfig>,
+    /// For clients that prefer P-384 or P-521. It shares the sessions of `config`.
+    large_curve_config: Arc<ServerConfig>,
 }
 
 impl CachedConfig {
@@ -128,16 +128,16 @@ impl CachedConfig {
             config.send_tls13_tickets = 1;
             Ok(config)
         };
-        let config = Arc::new(config_with(key_exchange::without_p384(options.provider()))?);
-        let mut p384_config = config_with(options.provider())?;
-        p384_config.session_storage = Arc::clone(&config.session_storage);
-        Ok(Self { authorities, sessions, config, p384_config: Arc::new(p384_config) })
+        let config = Arc::new(config_with(key_exchange::without_large_curves(options.provider()))?);
+        let mut large_curve_config = config_with(options.provider())?;
+        large_curve_config.session_storage = Arc::clone(&config.session_storage);
+        Ok(Self { authorities, sessions, config, large_curve_config: Arc::new(large_curve_config) })
     }
 
     /// The configuration for a client that offers these groups.
     fn config(&self, offered_groups: &[NamedGroup]) -> Arc<ServerConfig> {
-        let prefers_p384 = key_exchange::prefers_p384(offered_groups);
-        Arc::clone(if prefers_p384 { &self.p384_config } else { &self.config })
+        let prefers_large_curve = key_exchange::prefers_large_curve(offered_groups);
+        Arc::clone(if prefers_large_curve { &self.large_curve_config } else { &self.config })
     }
 }
 
@@ -425,8 +425,8 @@ impl Shared {
         let authorities = self.authorities.as_ref().map(ClientAuthorities::get);
         let verifier = client_verifier(options, authorities, Arc::default(), transcript::restored);
         let mut provider = options.provider();
-        if !key_exchange::prefers_p384(offered_groups) {
-            provider = key_exchange::without_p384(provider);
+        if !key_exchange::prefers_large_curve(offered_groups) {
+            provider = key_exchange::without_large_curves(provider);
         }
         let provider = transcript::provider(provider);
         let mut config = base_config(options, protocols, identity, provider, verifier)?;

@@ -184,7 +184,9 @@ func versions(s *story) {
 			}
 			s.refusal(server, server.Addr, title+", client offers "+offer.name, refusedClient, config)
 		}
-		for _, groups := range [][]tls.CurveID{nil, {tls.X25519}, {tls.CurveP384}, {tls.SecP256r1MLKEM768, tls.CurveP256}} {
+		for _, groups := range [][]tls.CurveID{
+			nil, {tls.X25519}, {tls.CurveP384}, {tls.CurveP521}, {tls.SecP256r1MLKEM768, tls.CurveP256}, {tls.SecP384r1MLKEM1024, tls.CurveP384},
+		} {
 			config := s.config("")
 			config.CurvePreferences = groups
 			s.say(fmt.Sprint(title, ", client has the groups ", groups), keyExchange(server.Addr, config))

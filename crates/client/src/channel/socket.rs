@@ -1,15 +1,15 @@
 //! The sockets of connections, with or without TLS.
 
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dial::proxy::{Destination, Protocol, Proxies};
+use socket2::{Domain, SockAddr, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-#[cfg(unix)]
-use tokio::net::UnixStream;
 
 use crate::connect_error::{ConnectErrorKind, ConnectFailure};
 use crate::endpoint::Target;
@@ -30,8 +30,8 @@ pub(crate) enum Socket {
 #[derive(Debug)]
 pub(crate) enum Plain {
     Tcp(TcpStream),
-    #[cfg(unix)]
-    Unix(UnixStream),
+    /// Tokio has no type for these on Windows, and its reads and writes suit every stream socket.
+    Unix(TcpStream),
 }
 
 impl Socket {
@@ -47,15 +47,7 @@ impl Socket {
                     Destination::new(Protocol::Grpc, address, timeout).with_tls(tls.is_some());
                 Proxies::system().connect(destination).await.map(Plain::Tcp).map_err(dial_failure)
             }
-            #[cfg(unix)]
-            Target::Unix(path) => {
-                UnixStream::connect(path).await.map(Plain::Unix).map_err(dial_failure)
-            }
-            #[cfg(not(unix))]
-            Target::Unix(_) => Err(ConnectFailure::permanent(
-                ConnectErrorKind::Other,
-                "Unix sockets are not supported on this system; use an http:// or https:// endpoint",
-            )),
+            Target::Unix(path) => connect_unix(path).await.map(Plain::Unix).map_err(dial_failure),
             Target::Invalid(_, reason) => {
                 Err(dial_failure(io::Error::new(ErrorKind::InvalidInput, *reason)))
             }
@@ -100,7 +92,6 @@ impl Socket {
         };
         match plain_socket {
             Plain::Tcp(stream) => Some(stream),
-            #[cfg(unix)]
             Plain::Unix(_) => None,
         }
     }
@@ -119,6 +110,19 @@ impl Socket {
             Err(_) => Err(ConnectFailure::temporary(kind, "the server did not answer in time")),
         }
     }
+}
+
+async fn connect_unix(path: impl AsRef<Path>) -> io::Result<TcpStream> {
+    let socket = socket2::Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.set_nonblocking(true)?;
+    match socket.connect(&SockAddr::unix(path)?) {
+        // Windows completes the connection later. Elsewhere, the listener's queue is full.
+        Err(error) if cfg!(windows) && error.kind() == ErrorKind::WouldBlock => {}
+        result => result?,
+    }
+    let stream = TcpStream::from_std(socket.into())?;
+    stream.writable().await?;
+    stream.take_error()?.map_or(Ok(stream), Err)
 }
 
 fn dial_failure(error: io::Error) -> ConnectFailure {
@@ -176,10 +180,7 @@ macro_rules! delegate_io {
     };
 }
 
-#[cfg(unix)]
 delegate_io!(Plain { Tcp, Unix });
-#[cfg(not(unix))]
-delegate_io!(Plain { Tcp });
 #[cfg(feature = "tls")]
 delegate_io!(Socket { Plain, Tls });
 #[cfg(not(feature = "tls"))]

@@ -59,9 +59,10 @@ async fn scrape_temp_cluster(version: &str, shows_log: bool) -> Result<String> {
     cluster.scrape().await
 }
 
-/// DIFF(etcd): Go has Unix sockets on Windows, too.
+/// DIFF(etcd): etcd has a server for Windows, too.
 #[cfg(not(unix))]
 fn scrape_temp_cluster(_: &str, _: bool) -> std::future::Ready<Result<String>> {
-    let failure = Failure::new("a temporary cluster needs Unix sockets, which this system lacks");
+    let failure =
+        Failure::new("a temporary cluster needs the server, which does not run on this system");
     std::future::ready(Err(failure.with_advice("Name a running member with --addr.")))
 }

@@ -142,8 +142,9 @@ fn a_second_hello_may_withdraw_its_session() {
 fn an_invalid_server_name_does_not_change_the_choice_of_the_curve() {
     const X25519: u8 = 29;
     const P384: u8 = 24;
+    const P521: u8 = 25;
     let name = [0, 0, 0, 8, 0, 6, 0, 0, 3, b'a', b':', b'1'];
-    for [first, second] in [[X25519, P384], [P384, X25519]] {
+    for [first, second] in [[X25519, P384], [P384, X25519], [X25519, P521], [P521, X25519]] {
         let (_, response) = send(&client_hello(&[0, first, 0, second], &[], &name));
         // This extension of a HelloRetryRequest asks for a key share of one group.
         let request = [0, 51, 0, 2, 0, first];
