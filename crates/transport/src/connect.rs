@@ -10,7 +10,7 @@ use dial::proxy::{Destination, Protocol, Proxies, Route};
 use tokio::net::UnixStream;
 
 use crate::forward::Forward;
-use crate::io::Connection;
+use crate::io::{Connection, with_timeout};
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
@@ -130,12 +130,4 @@ impl Handshakes<'_> {
 
 fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
-}
-
-async fn with_timeout<T>(
-    timeout: Duration,
-    future: impl Future<Output = io::Result<T>>,
-) -> io::Result<T> {
-    let result = tokio::time::timeout(timeout, future).await;
-    result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
 }

@@ -1,12 +1,10 @@
 //! The peer endpoints whose requests are passed to the server. Responses have etcd's format.
 
-use std::sync::Arc;
-
-use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use api::http::PeerEndpoint;
 use api::leasepb::LeaseInternalRequest;
-use bytes::Bytes;
 use http::header::HeaderValue;
+use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
 use hyper::body::Incoming;
 use prost::Message as _;
@@ -18,8 +16,8 @@ use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::incoming::{BodyError, read_body};
 use crate::keep_alive_batch::{self, KEEP_ALIVES_PER_REQUEST_MAX, LeaseIds};
 use crate::response::{
-    ErrorResponse, HttpResponse, TEXT, boxed_error, content, error, json, with_cluster_id,
-    wrong_method,
+    ErrorResponse, HttpResponse, HttpResult, TEXT, boxed_error, check_method, content, error,
+    into_response, json, not_found, with_cluster_id, wrong_method,
 };
 use crate::shared::Shared;
 use crate::times_to_live::{self, TtlRequests, time_to_live_response};
@@ -46,26 +44,16 @@ async fn await_reply<T>(reply: oneshot::Receiver<T>) -> Result<T, ErrorResponse>
         .map_err(|_| boxed_error(StatusCode::INTERNAL_SERVER_ERROR, "etcdserver: server stopped"))
 }
 
-/// Converts a result to a response, whether it is a success or an error.
-fn into_response(result: Result<HttpResponse, ErrorResponse>) -> HttpResponse {
-    result.unwrap_or_else(|response| *response)
-}
-
-pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
-    if method != Method::GET {
-        return wrong_method(Some("GET"));
-    }
-    let versions = match query_owner(shared, |reply| Request::Version { reply }).await {
-        Ok(versions) => versions,
-        Err(response) => return *response,
-    };
+pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResult {
+    check_method(method, "GET")?;
+    let versions = query_owner(shared, |reply| Request::Version { reply }).await?;
     let response = json(format!(
         "{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
         shared.config.version,
         versions.cluster.as_deref().unwrap_or("not_decided"),
         versions.storage.as_deref().unwrap_or("unknown"),
     ));
-    with_own_headers(shared, PeerEndpoint::Version, response)
+    Ok(with_own_headers(shared, PeerEndpoint::Version, response))
 }
 
 // DIFF(etcd): etcd has none of these headers.
@@ -82,10 +70,8 @@ fn with_own_headers(
     response
 }
 
-pub(crate) async fn members(shared: &Shared, method: &Method, headers: &HeaderMap) -> HttpResponse {
-    if method != Method::GET {
-        return wrong_method(Some("GET"));
-    }
+pub(crate) async fn members(shared: &Shared, method: &Method, headers: &HeaderMap) -> HttpResult {
+    check_method(method, "GET")?;
     let emptied = headers.get(LOST_DATA_HEADER).and_then(|id| id.to_str().ok());
     if let Some(id) = emptied.and_then(headers::parse_id) {
         shared.owner.member_lost_data(id);
@@ -98,28 +84,15 @@ pub(crate) async fn members(shared: &Shared, method: &Method, headers: &HeaderMa
     {
         response.headers_mut().insert(restoring::HEADER, restoring::encode(report));
     }
-    with_cluster_id(shared, response)
+    Ok(with_cluster_id(shared, response))
 }
 
 pub(crate) async fn promote(
     shared: &Shared,
-    method: &Method,
     id_text: &str,
     token: Option<&HeaderValue>,
-    caller: &Caller,
-) -> HttpResponse {
-    if method != Method::POST {
-        return wrong_method(Some("POST"));
-    }
-    with_cluster_id(shared, into_response(promote_id(shared, id_text, token, caller).await))
-}
-
-async fn promote_id(
-    shared: &Shared,
-    id_text: &str,
-    token: Option<&HeaderValue>,
-    caller: &Caller,
-) -> Result<HttpResponse, ErrorResponse> {
+    caller: Caller,
+) -> HttpResult {
     let is_number = !id_text.is_empty() && id_text.bytes().all(|b| b.is_ascii_digit());
     let id = if is_number { id_text.parse::<u64>().ok() } else { None };
     let Some(id) = id else {
@@ -127,9 +100,7 @@ async fn promote_id(
         return Err(boxed_error(StatusCode::NOT_FOUND, &text));
     };
     let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
-    let (reply, receiver) = oneshot::channel();
-    shared.owner.request(Request::Promote { id, token, caller: caller.clone(), reply });
-    match await_reply(receiver).await? {
+    match query_owner(shared, |reply| Request::Promote { id, token, caller, reply }).await? {
         Ok(members) => Ok(json(members + "\n")),
         Err(rejection) => {
             warn!("member-id" = hex(id), error = rejection.text, "failed to promote a member");
@@ -140,21 +111,19 @@ async fn promote_id(
 }
 
 /// `HashKVResponse` in Go's JSON, where fields that are zero are left out.
-#[derive(Debug, serde::Deserialize)]
+#[derive(Debug, Default, serde::Deserialize)]
+#[serde(default)]
 struct HashKvResponse {
-    #[serde(default)]
-    header: HashKvHeader,
-    #[serde(default)]
+    header: Revision,
     hash: u32,
-    #[serde(default)]
     compact_revision: i64,
-    #[serde(default)]
     hash_revision: i64,
 }
 
+/// `HashKVRequest` in Go's JSON, and also the header of its response.
 #[derive(Debug, Default, serde::Deserialize)]
-struct HashKvHeader {
-    #[serde(default)]
+#[serde(default)]
+struct Revision {
     revision: i64,
 }
 
@@ -189,48 +158,20 @@ impl HashKv {
     }
 }
 
-/// `HashKVRequest` in Go's JSON.
-#[derive(Debug, serde::Deserialize)]
-struct HashKvRequest {
-    #[serde(default)]
-    revision: i64,
-}
-
-pub(crate) async fn hash_kv(
-    shared: &Shared,
-    method: &Method,
-    headers: &HeaderMap,
-    body: &mut Incoming,
-) -> HttpResponse {
-    if method != Method::GET {
-        return wrong_method(Some("GET"));
+pub(crate) async fn hash_kv(shared: &Shared, head: &Parts, body: &mut Incoming) -> HttpResult {
+    check_method(&head.method, "GET")?;
+    // The cluster ID is optional here.
+    let cluster_id = headers::text(&head.headers, &headers::CLUSTER_ID);
+    if !cluster_id.is_empty() && cluster_id != hex(shared.config.cluster_id) {
+        return Err(boxed_error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH));
     }
-    into_response(hash_kv_at(shared, headers, body).await)
-}
-
-/// Checks the cluster ID in the headers, if there is one.
-fn check_optional_cluster_id(shared: &Shared, headers: &HeaderMap) -> Result<(), ErrorResponse> {
-    let id = headers::text(headers, &headers::CLUSTER_ID);
-    if id.is_empty() || id == hex(shared.config.cluster_id) {
-        return Ok(());
-    }
-    Err(boxed_error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH))
-}
-
-async fn hash_kv_at(
-    shared: &Shared,
-    headers: &HeaderMap,
-    body: &mut Incoming,
-) -> Result<HttpResponse, ErrorResponse> {
-    check_optional_cluster_id(shared, headers)?;
     let bytes = read_body(body, REQUEST_BYTES_MAX, shared.config.read_timeouts())
         .await
         .map_err(|_| boxed_error(StatusCode::BAD_REQUEST, "error reading body"))?;
-    let request: HashKvRequest = serde_json::from_slice(&bytes).map_err(|err| {
+    let Revision { revision } = serde_json::from_slice(&bytes).map_err(|err| {
         warn!(error = %err, "failed to unmarshal request");
         boxed_error(StatusCode::BAD_REQUEST, "error unmarshalling request")
     })?;
-    let revision = request.revision;
     match query_owner(shared, |reply| Request::HashKv { revision, reply }).await? {
         Ok(hash) => Ok(with_cluster_id(shared, json(hash.to_json()))),
         Err(text) => {
@@ -241,22 +182,18 @@ async fn hash_kv_at(
 }
 
 // DIFF(etcd): etcd has no such endpoints.
-pub(crate) async fn page(shared: &Shared, endpoint: PeerEndpoint, method: &Method) -> HttpResponse {
-    let respond = |body: String| match endpoint {
+pub(crate) async fn page(shared: &Shared, endpoint: PeerEndpoint, method: &Method) -> HttpResult {
+    let reply = shared.owner.page(endpoint).ok_or_else(not_found)?;
+    check_method(method, "GET")?;
+    let body = await_reply(reply).await?;
+    Ok(match endpoint {
         PeerEndpoint::History => json(body + "\n"),
         _ => content(TEXT, body),
-    };
-    match shared.owner.page(endpoint) {
-        None => error(StatusCode::NOT_FOUND, "404 page not found"),
-        Some(_) if method != Method::GET => wrong_method(Some("GET")),
-        Some(reply) => into_response(await_reply(reply).await.map(respond)),
-    }
+    })
 }
 
-pub(crate) async fn downgrade_enabled(shared: &Shared, method: &Method) -> HttpResponse {
-    if method != Method::GET {
-        return wrong_method(Some("GET"));
-    }
+pub(crate) async fn downgrade_enabled(shared: &Shared, method: &Method) -> HttpResult {
+    check_method(method, "GET")?;
     let response = match query_owner(shared, |reply| Request::DowngradeEnabled { reply }).await {
         Ok(Ok(enabled)) => content(HeaderValue::from_static("text/plain"), enabled.to_string()),
         Ok(Err(text)) => {
@@ -264,7 +201,7 @@ pub(crate) async fn downgrade_enabled(shared: &Shared, method: &Method) -> HttpR
         }
         Err(response) => *response,
     };
-    with_cluster_id(shared, response)
+    Ok(with_cluster_id(shared, response))
 }
 
 /// Reads and decodes the body of a request about a lease.
@@ -274,94 +211,65 @@ async fn lease_request<M: prost::Message + Default>(
     body: &mut Incoming,
 ) -> Result<M, ErrorResponse> {
     if method != Method::POST {
-        return Err(Box::new(wrong_method(None)));
+        return Err(wrong_method());
     }
     let bytes = read_body(body, REQUEST_BYTES_MAX, shared.config.read_timeouts()).await;
     let bytes = bytes.map_err(|err| match err {
-        BodyError::TooLong(_) => {
-            boxed_error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
-        }
+        BodyError::TooLong(_) => too_large(),
         BodyError::Io(_) => boxed_error(StatusCode::BAD_REQUEST, "error reading body"),
     })?;
     M::decode(bytes)
         .map_err(|_| boxed_error(StatusCode::BAD_REQUEST, "error unmarshalling request"))
 }
 
-fn lease_error_response(rejection: LeaseRefusal, not_primary_status: StatusCode) -> HttpResponse {
+fn too_large() -> ErrorResponse {
+    boxed_error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
+}
+
+fn lease_error(rejection: LeaseRefusal, not_primary_status: StatusCode) -> ErrorResponse {
     let status = match rejection {
         LeaseRefusal::NotFound => StatusCode::NOT_FOUND,
         LeaseRefusal::NotPrimary => not_primary_status,
         LeaseRefusal::Timeout => StatusCode::REQUEST_TIMEOUT,
         LeaseRefusal::OutdatedUsers => StatusCode::PRECONDITION_FAILED,
     };
-    error(status, &rejection.to_string())
+    boxed_error(status, &rejection.to_string())
 }
 
-pub(crate) async fn lease_renew(
-    shared: &Arc<Shared>,
-    method: &Method,
-    body: &mut Incoming,
-) -> HttpResponse {
-    let request: LeaseKeepAliveRequest = match lease_request(shared, method, body).await {
-        Ok(request) => request,
-        Err(response) => return *response,
-    };
-    let id = request.id;
-    match query_owner(shared, |reply| Request::LeaseRenew { id, auth_epoch: None, reply }).await {
-        Ok(Ok(ttl)) => {
-            let keep_alive = LeaseKeepAliveResponse { header: None, id, ttl };
-            content(PROTOBUF, Bytes::from(keep_alive.encode_to_vec()))
+pub(crate) async fn lease_renew(shared: &Shared, head: &Parts, body: &mut Incoming) -> HttpResult {
+    if head.headers.contains_key(keep_alive_batch::BATCH_HEADER) {
+        let leases: LeaseIds = lease_request(shared, &head.method, body).await?;
+        if leases.ids.len() > KEEP_ALIVES_PER_REQUEST_MAX {
+            return Err(too_large());
         }
-        Ok(Err(rejection)) => lease_error_response(rejection, StatusCode::BAD_REQUEST),
-        Err(response) => *response,
+        return Ok(keep_alive_batch::serve(&*shared.owner, leases).await);
     }
-}
-
-pub(crate) async fn lease_renew_many(
-    shared: &Shared,
-    method: &Method,
-    body: &mut Incoming,
-) -> HttpResponse {
-    match lease_request(shared, method, body).await {
-        Ok(LeaseIds { ids, .. }) if ids.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
-            error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
-        }
-        Ok(leases) => keep_alive_batch::serve(&*shared.owner, leases).await,
-        Err(response) => *response,
-    }
+    let LeaseKeepAliveRequest { id } = lease_request(shared, &head.method, body).await?;
+    let request = |reply| Request::LeaseRenew { id, auth_epoch: None, reply };
+    let result = query_owner(shared, request).await?;
+    let ttl = result.map_err(|rejection| lease_error(rejection, StatusCode::BAD_REQUEST))?;
+    Ok(content(PROTOBUF, LeaseKeepAliveResponse { header: None, id, ttl }.encode_to_vec()))
 }
 
 pub(crate) async fn lease_time_to_live(
-    shared: &Arc<Shared>,
-    method: &Method,
-    body: &mut Incoming,
-) -> HttpResponse {
-    let request: LeaseInternalRequest = match lease_request(shared, method, body).await {
-        Ok(request) => request,
-        Err(response) => return *response,
-    };
-    let request = request.lease_time_to_live_request.unwrap_or_default();
-    let id = request.id;
-    let keys = request.keys;
-    match query_owner(shared, |reply| Request::LeaseTimeToLive { id, keys, reply }).await {
-        Ok(Ok(lease)) => content(PROTOBUF, time_to_live_response(id, lease)),
-        Ok(Err(rejection)) => lease_error_response(rejection, StatusCode::INTERNAL_SERVER_ERROR),
-        Err(response) => *response,
-    }
-}
-
-pub(crate) async fn lease_time_to_live_many(
     shared: &Shared,
-    method: &Method,
+    head: &Parts,
     body: &mut Incoming,
-) -> HttpResponse {
-    match lease_request(shared, method, body).await {
-        Ok(TtlRequests { requests, .. }) if requests.len() > KEEP_ALIVES_PER_REQUEST_MAX => {
-            error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
+) -> HttpResult {
+    if head.headers.contains_key(times_to_live::BATCH_HEADER) {
+        let batch: TtlRequests = lease_request(shared, &head.method, body).await?;
+        if batch.requests.len() > KEEP_ALIVES_PER_REQUEST_MAX {
+            return Err(too_large());
         }
-        Ok(requests) => times_to_live::serve(&shared.owner, requests),
-        Err(response) => *response,
+        return Ok(times_to_live::serve(&shared.owner, batch));
     }
+    let request: LeaseInternalRequest = lease_request(shared, &head.method, body).await?;
+    let LeaseTimeToLiveRequest { id, keys } =
+        request.lease_time_to_live_request.unwrap_or_default();
+    let result = query_owner(shared, |reply| Request::LeaseTimeToLive { id, keys, reply }).await?;
+    let lease =
+        result.map_err(|rejection| lease_error(rejection, StatusCode::INTERNAL_SERVER_ERROR))?;
+    Ok(content(PROTOBUF, time_to_live_response(id, lease)))
 }
 
 #[cfg(test)]

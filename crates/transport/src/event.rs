@@ -159,22 +159,10 @@ pub const LOST_DATA_HEADER: &str = "x-quorate-lost-data";
 /// The other side of a connection to the peer port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
-    pub(crate) address: Option<SocketAddr>,
-    pub(crate) common_name: Option<String>,
-}
-
-impl Caller {
     /// Its address; `None` for a Unix socket, and for a connection that the owner has prepared.
-    #[must_use]
-    pub fn address(&self) -> Option<SocketAddr> {
-        self.address
-    }
-
+    pub address: Option<SocketAddr>,
     /// The common name in its verified certificate, if it presented one.
-    #[must_use]
-    pub fn common_name(&self) -> Option<&str> {
-        self.common_name.as_deref()
-    }
+    pub common_name: Option<String>,
 }
 
 /// A request of another member, with the channel for the response.

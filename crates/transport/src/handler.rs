@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use api::http::PeerEndpoint;
 use http::header::AUTHORIZATION;
-use http::{Method, Request, StatusCode};
+use http::{Method, Request};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -23,13 +23,12 @@ use tracing::debug;
 use crate::event::Caller;
 use crate::io::{Connection, WriteTimeoutIo};
 use crate::response::{
-    HttpResponse, TEXT, content, error, redirect, reject_page, with_cluster_id, wrong_method,
+    HttpResult, TEXT, check_method, content, into_response, not_found, redirect, reject_page,
+    with_cluster_id,
 };
 use crate::shared::Shared;
 use crate::stream_writer::StreamRequest;
-use crate::{
-    endpoints, keep_alive_batch, probe, raft_endpoints, repair_source, snapshot, times_to_live,
-};
+use crate::{endpoints, probe, raft_endpoints, repair_source, snapshot};
 
 /// The idle timeout and request header timeout, unless the read or dial timeout is longer. Members
 /// probe each other over persistent connections, one second before the read timeout.
@@ -113,7 +112,8 @@ async fn serve_requests(
             has_changed
         });
         async move {
-            Ok::<_, Infallible>(handle_request(&shared, request, caller, accepted_stream).await)
+            let result = handle_request(&shared, request, caller, accepted_stream).await;
+            Ok::<_, Infallible>(into_response(result))
         }
     });
     let mut serving = http1::Builder::new()
@@ -156,56 +156,52 @@ async fn handle_request(
     request: Request<Incoming>,
     caller: &Caller,
     accepted_stream: &Mutex<Option<StreamRequest>>,
-) -> HttpResponse {
+) -> HttpResult {
     let (head, mut body) = request.into_parts();
-    if let Some(rejection) = reject_page(&head) {
-        return rejection;
-    }
+    reject_page(&head)?;
     let method = &head.method;
     let path = head.uri.path();
     if let Some(location) = api::path::redirect(path, head.uri.query()) {
-        return redirect(method, &location);
+        return Ok(redirect(method, &location));
     }
     let Some(endpoint) = PeerEndpoint::find(path) else {
         let with_slash = format!("{path}/");
         return match PeerEndpoint::find(&with_slash) {
-            Some(_) => redirect(method, &with_slash),
-            None => error(StatusCode::NOT_FOUND, "404 page not found"),
+            Some(_) => Ok(redirect(method, &with_slash)),
+            None => Err(not_found()),
         };
     };
     let path_suffix = path.strip_prefix(endpoint.path()).unwrap_or_default();
     match endpoint {
         PeerEndpoint::Message => {
-            if method != Method::POST {
-                return wrong_method(Some("POST"));
-            }
-            with_cluster_id(shared, raft_endpoints::message(shared, &head.headers, &mut body).await)
+            check_method(method, "POST")?;
+            let result = raft_endpoints::message(shared, &head.headers, &mut body).await;
+            Ok(with_cluster_id(shared, into_response(result)))
         }
-        PeerEndpoint::Stream => match raft_endpoints::stream(shared, &head, path_suffix) {
-            Ok(stream_request) => {
-                *accepted_stream.lock() = Some(stream_request);
-                pending().await
-            }
-            Err(response) => *response,
-        },
+        PeerEndpoint::Stream => {
+            let stream_request = raft_endpoints::stream(shared, &head, path_suffix)?;
+            *accepted_stream.lock() = Some(stream_request);
+            pending().await
+        }
         PeerEndpoint::ResumeSnapshot if method == Method::GET => {
             raft_endpoints::snapshot_offset(shared, &head.headers)
         }
         PeerEndpoint::Snapshot | PeerEndpoint::ResumeSnapshot => {
-            if method != Method::POST {
-                raft_endpoints::count_unknown_snapshot(shared);
-                return wrong_method(Some("POST"));
-            }
-            with_cluster_id(shared, raft_endpoints::snapshot(shared, &head.headers, body).await)
+            check_method(method, "POST")
+                .inspect_err(|_| raft_endpoints::count_unknown_snapshot(shared))?;
+            let result = raft_endpoints::snapshot(shared, &head.headers, body).await;
+            Ok(with_cluster_id(shared, into_response(result)))
         }
-        PeerEndpoint::Probe => content(TEXT, probe::response_body(Timestamp::now())),
+        PeerEndpoint::Probe => Ok(content(TEXT, probe::response_body(Timestamp::now()))),
         PeerEndpoint::Version => endpoints::version(shared, method).await,
         PeerEndpoint::Members => endpoints::members(shared, method, &head.headers).await,
         PeerEndpoint::Promote => {
-            endpoints::promote(shared, method, path_suffix, head.headers.get(AUTHORIZATION), caller)
-                .await
+            check_method(method, "POST")?;
+            let token = head.headers.get(AUTHORIZATION);
+            let result = endpoints::promote(shared, path_suffix, token, caller.clone()).await;
+            Ok(with_cluster_id(shared, into_response(result)))
         }
-        PeerEndpoint::HashKv => endpoints::hash_kv(shared, method, &head.headers, &mut body).await,
+        PeerEndpoint::HashKv => endpoints::hash_kv(shared, &head, &mut body).await,
         PeerEndpoint::History | PeerEndpoint::DefragSlot => {
             endpoints::page(shared, endpoint, method).await
         }
@@ -213,15 +209,9 @@ async fn handle_request(
             repair_source::serve(shared.owner.donor(), endpoint, &head, caller, &mut body).await
         }
         PeerEndpoint::DowngradeEnabled => endpoints::downgrade_enabled(shared, method).await,
-        PeerEndpoint::LeaseRenew if head.headers.contains_key(keep_alive_batch::BATCH_HEADER) => {
-            endpoints::lease_renew_many(shared, method, &mut body).await
-        }
-        PeerEndpoint::LeaseRenew => endpoints::lease_renew(shared, method, &mut body).await,
-        PeerEndpoint::LeaseTimeToLive if head.headers.contains_key(times_to_live::BATCH_HEADER) => {
-            endpoints::lease_time_to_live_many(shared, method, &mut body).await
-        }
+        PeerEndpoint::LeaseRenew => endpoints::lease_renew(shared, &head, &mut body).await,
         PeerEndpoint::LeaseTimeToLive => {
-            endpoints::lease_time_to_live(shared, method, &mut body).await
+            endpoints::lease_time_to_live(shared, &head, &mut body).await
         }
     }
 }

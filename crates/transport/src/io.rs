@@ -50,12 +50,7 @@ impl WriteTimeoutIo {
         let timeout = self.write_timeout;
         let deadline =
             self.write_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
-        match deadline.as_mut().poll(cx) {
-            Poll::Ready(()) => {
-                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
-            }
-            Poll::Pending => Poll::Pending,
-        }
+        deadline.as_mut().poll(cx).map(|()| Err(timed_out()))
     }
 }
 

@@ -137,9 +137,9 @@ fn advice_for_other_flags(
     const FLAGS: &str = "another --initial-cluster-token or --initial-cluster";
     const HOW: &str = "stop it, move its data directory away, and restore it from the same snapshot \
                        as the others, with the same flags and the same etcdutl";
-    let odd_member = if remote_members.iter().any(has_served) {
+    let odd_member = if remote_members.iter().any(Member::is_published) {
         find_local_member(local_urls, remote_members)
-            .filter(|local| !local.name.is_empty() && !has_served(local))?;
+            .filter(|local| local.is_started() && !local.is_published())?;
         format!("this member was left out, or restored with {FLAGS}. Restore this member again")
     } else if is_id_from_data {
         return Some(format!(
@@ -155,11 +155,6 @@ fn advice_for_other_flags(
     ))
 }
 
-/// A member publishes its client URLs once its cluster has a leader.
-fn has_served(member: &Member) -> bool {
-    !member.client_urls.is_empty()
-}
-
 fn find_local_member<'a>(
     local_urls: &[String],
     remote_members: &'a [Member],
@@ -169,7 +164,7 @@ fn find_local_member<'a>(
 
 /// The advice for the member with these peer URLs, given the members of the other cluster.
 fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
-    if !remote_members.iter().any(has_served) {
+    if !remote_members.iter().any(Member::is_published) {
         return "the two members differ in --initial-cluster-token or --initial-cluster, or the other one was added and \
                 started without --initial-cluster-state=existing. These flags count only with an empty data directory: \
                 stop the member that has the wrong ones, correct them, move its data directory away, and start it again".to_owned();
@@ -180,7 +175,7 @@ fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
             "the other cluster has added this member, which has founded a cluster of its own instead of joining. Stop \
              this member, move its data directory away, and start it with --initial-cluster-state=existing".to_owned()
         }
-        Some(local) if !has_served(local) => {
+        Some(local) if !local.is_published() => {
             "the other members were founded with another --initial-cluster-token or --initial-cluster. Stop this \
              member, give it their values, move its data directory away, and start it again".to_owned()
         }

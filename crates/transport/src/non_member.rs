@@ -18,7 +18,7 @@ use crate::accept::open_socket;
 use crate::event::Caller;
 use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, RAFT_TO, SERVER_FROM, SERVER_VERSION};
 use crate::io::WriteTimeoutIo;
-use crate::response::HttpResponse;
+use crate::response::{HttpResponse, into_response};
 use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, hex, repair_source, response};
 
 /// Marks the responses of [`decline_or_donate`], which a proxy's errors would otherwise resemble.
@@ -82,8 +82,10 @@ pub async fn decline_or_donate(
             match donor {
                 None => starting(text),
                 donor => {
-                    repair_source::serve(donor, PeerEndpoint::Records, &head, &caller, &mut body)
-                        .await
+                    let endpoint = PeerEndpoint::Records;
+                    into_response(
+                        repair_source::serve(donor, endpoint, &head, &caller, &mut body).await,
+                    )
                 }
             }
         }
@@ -110,14 +112,12 @@ pub(crate) async fn serve_one<F: Future<Output = HttpResponse>>(
         let io = TokioIo::new(WriteTimeoutIo::new(connection, DEFAULT_IO_TIMEOUT));
         let service = service_fn(|request: http::Request<Incoming>| {
             let (head, body) = request.into_parts();
-            let handling = match response::reject_page(&head) {
-                Some(rejection) => Err(rejection),
-                None => Ok(handler(head, body, caller.clone())),
-            };
+            let handling =
+                response::reject_page(&head).map(|()| handler(head, body, caller.clone()));
             async move {
                 Ok::<_, Infallible>(match handling {
                     Ok(response) => response.await,
-                    Err(rejection) => rejection,
+                    Err(rejection) => *rejection,
                 })
             }
         });

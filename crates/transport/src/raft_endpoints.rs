@@ -7,7 +7,7 @@ use std::sync::Arc;
 use data_encoding::BASE64;
 use http::header::{CONNECTION, DATE, HeaderValue, TRANSFER_ENCODING};
 use http::request::Parts;
-use http::{HeaderMap, Method, Response, StatusCode, Version};
+use http::{HeaderMap, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
@@ -21,7 +21,7 @@ use crate::hex;
 use crate::incoming::read_body;
 use crate::peer::Peer;
 use crate::response::{
-    ErrorResponse, HttpResponse, boxed_error, error, no_content, with_cluster_id, wrong_method,
+    ErrorResponse, HttpResponse, HttpResult, boxed_error, check_method, no_content, with_cluster_id,
 };
 use crate::shared::{MessageOutcome, Shared};
 use crate::snapshot::receive;
@@ -69,45 +69,39 @@ pub(crate) async fn message(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
     body: &mut Incoming,
-) -> HttpResponse {
-    if let Err(response) = check(shared, headers) {
-        return *response;
-    }
+) -> HttpResult {
+    check(shared, headers)?;
     let from = headers::parse_id(headers::text(headers, &headers::SERVER_FROM));
     let from = shared.label(from.unwrap_or(0));
     let reject = |err: &dyn Display, step: &str, text: &str| {
         warn!("local-member-id" = hex(shared.config.id), error = %err, "failed to {step} Raft message");
         shared.metrics.peer_received_failures_total.with_label_values(&[&from]).inc();
-        error(StatusCode::BAD_REQUEST, text)
+        boxed_error(StatusCode::BAD_REQUEST, text)
     };
     let limit = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
-    let bytes = match read_body(body, limit, shared.config.read_timeouts()).await {
-        Ok(bytes) => bytes,
-        Err(err) => return reject(&err, "read", "error reading raft message"),
-    };
+    let bytes = read_body(body, limit, shared.config.read_timeouts()).await;
+    let bytes = bytes.map_err(|err| reject(&err, "read", "error reading raft message"))?;
     let len = bytes.len() as u64;
-    let message = match Message::decode(bytes) {
-        Ok(message) => message,
-        Err(err) => return reject(&err, "unmarshal", "error unmarshalling raft message"),
-    };
+    let message = Message::decode(bytes)
+        .map_err(|err| reject(&err, "unmarshal", "error unmarshalling raft message"))?;
     let label = shared.label(message.from);
     shared.metrics.peer_received_bytes_total.with_label_values(&[&label]).inc_by(len);
     match shared.deliver(message) {
-        MessageOutcome::Delivered => no_content(),
-        MessageOutcome::Rejected(reason) => processing_error(shared, &reason.to_string()),
-        MessageOutcome::Full => processing_error(shared, "receiving buffer is full"),
+        MessageOutcome::Delivered => Ok(no_content()),
+        MessageOutcome::Rejected(reason) => Err(processing_error(shared, &reason.to_string())),
+        MessageOutcome::Full => Err(processing_error(shared, "receiving buffer is full")),
     }
 }
 
 /// etcd intends to return 403 if the sender was removed or the message is for another member, but
 /// it returns 500 then too.
-fn processing_error(shared: &Shared, reason: &str) -> HttpResponse {
+fn processing_error(shared: &Shared, reason: &str) -> ErrorResponse {
     warn!(
         "local-member-id" = hex(shared.config.id),
         error = reason,
         "failed to process Raft message"
     );
-    error(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message")
+    boxed_error(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message")
 }
 
 pub(crate) fn count_unknown_snapshot(shared: &Shared) {
@@ -120,37 +114,32 @@ pub(crate) async fn snapshot(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
     body: Incoming,
-) -> HttpResponse {
-    let handshake_metadata = match check(shared, headers) {
-        Ok(handshake_metadata) => handshake_metadata,
-        Err(response) => {
-            count_unknown_snapshot(shared);
-            return *response;
-        }
-    };
+) -> HttpResult {
+    let handshake_metadata =
+        check(shared, headers).inspect_err(|_| count_unknown_snapshot(shared))?;
     shared.owner.expect_snapshot(&handshake_metadata);
     match receive::receive(shared, headers, handshake_metadata, body).await {
-        Ok(()) => no_content(),
-        Err(err) => error(err.status(), &err.to_string()),
+        Ok(()) => Ok(no_content()),
+        Err(err) => Err(boxed_error(err.status(), &err.to_string())),
     }
 }
 
 /// `GET /raft/snapshot/resume`: where a transfer whose connection broke can continue.
-pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> HttpResponse {
-    if let Err(response) = check(shared, headers) {
-        return *response;
-    }
+pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> HttpResult {
+    check(shared, headers)?;
     let state = match Transfer::from_headers(headers) {
         Some(transfer) => shared.latest_transfer.state_of(transfer),
         None => TransferState::Unknown,
     };
     match state {
-        TransferState::Unknown => error(StatusCode::NOT_FOUND, "unknown transfer"),
-        TransferState::Busy => error(StatusCode::CONFLICT, "the previous connection is still open"),
+        TransferState::Unknown => Err(boxed_error(StatusCode::NOT_FOUND, "unknown transfer")),
+        TransferState::Busy => {
+            Err(boxed_error(StatusCode::CONFLICT, "the previous connection is still open"))
+        }
         TransferState::At(offset) => {
             let mut response = no_content();
             response.headers_mut().insert(resume::OFFSET, offset.into());
-            response
+            Ok(response)
         }
     }
 }
@@ -161,9 +150,7 @@ pub(crate) fn stream(
     request: &Parts,
     path_suffix: &str,
 ) -> Result<StreamRequest, ErrorResponse> {
-    if request.method != Method::GET {
-        return Err(Box::new(wrong_method(Some("GET"))));
-    }
+    check_method(&request.method, "GET")?;
     let with_identity = |mut response: HttpResponse| {
         if let Ok(version) = HeaderValue::from_str(&shared.config.version) {
             response.headers_mut().insert(headers::SERVER_VERSION, version);

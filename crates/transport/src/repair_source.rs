@@ -22,7 +22,7 @@ use crate::event::Caller;
 use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
 use crate::incoming::{InBody, ReadTimeouts, read_body};
 use crate::io::with_timeout;
-use crate::response::{ErrorResponse, HttpResponse, boxed_error, content, error, wrong_method};
+use crate::response::{ErrorResponse, HttpResult, boxed_error, check_method, content, not_found};
 use crate::snapshot::CHUNKS_MAX;
 use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
 
@@ -153,35 +153,29 @@ pub(crate) async fn serve(
     head: &Parts,
     caller: &Caller,
     body: &mut Incoming,
-) -> HttpResponse {
-    let Some(source) = source else { return error(StatusCode::NOT_FOUND, "404 page not found") };
-    if head.method != Method::POST {
-        return wrong_method(Some("POST"));
-    }
+) -> HttpResult {
+    let source = source.ok_or_else(not_found)?;
+    check_method(&head.method, "POST")?;
     if headers::text(&head.headers, &CLUSTER_ID) != hex(source.cluster_id()) {
-        return error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH);
+        return Err(boxed_error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH));
     }
-    if caller.common_name().is_none() {
+    if caller.common_name.is_none() {
         let source = Arc::clone(&source);
         if spawn_blocking(move || source.has_authentication()).await.unwrap_or(true) {
-            return error(StatusCode::FORBIDDEN, NEEDS_CERTIFICATE);
+            return Err(boxed_error(StatusCode::FORBIDDEN, NEEDS_CERTIFICATE));
         }
     }
-    let result = match endpoint {
+    match endpoint {
         PeerEndpoint::Records => serve_key_values(source, body).await,
         _ => serve_database(source).await,
-    };
-    result.unwrap_or_else(|response| *response)
+    }
 }
 
 fn unavailable() -> ErrorResponse {
     boxed_error(StatusCode::SERVICE_UNAVAILABLE, "this member has no sound data to give")
 }
 
-async fn serve_key_values(
-    source: Arc<dyn Donor>,
-    body: &mut Incoming,
-) -> Result<HttpResponse, ErrorResponse> {
+async fn serve_key_values(source: Arc<dyn Donor>, body: &mut Incoming) -> HttpResult {
     let request = read_body(body, REQUEST_BYTES_MAX, timeouts(DEFAULT_IO_TIMEOUT)).await;
     let request =
         request.map_err(|_| boxed_error(StatusCode::BAD_REQUEST, "error reading body"))?;
@@ -190,7 +184,7 @@ async fn serve_key_values(
     Ok(content(HeaderValue::from_static(OCTET_STREAM), key_values))
 }
 
-async fn serve_database(source: Arc<dyn Donor>) -> Result<HttpResponse, ErrorResponse> {
+async fn serve_database(source: Arc<dyn Donor>) -> HttpResult {
     let offered = spawn_blocking(move || source.database()).await.ok().flatten();
     let (mut database, revision) = offered.ok_or_else(unavailable)?;
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);

@@ -13,6 +13,8 @@ use crate::shared::Shared;
 pub(crate) type HttpResponse = Response<OutBody>;
 /// An error response, boxed so that a `Result` with it stays small.
 pub(crate) type ErrorResponse = Box<HttpResponse>;
+/// The result of a handler. Either side is sent to the peer.
+pub(crate) type HttpResult = Result<HttpResponse, ErrorResponse>;
 
 pub(crate) const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
@@ -33,6 +35,16 @@ pub(crate) fn boxed_error(status: StatusCode, text: &str) -> ErrorResponse {
     Box::new(error(status, text))
 }
 
+/// The response for an endpoint that does not exist.
+pub(crate) fn not_found() -> ErrorResponse {
+    boxed_error(StatusCode::NOT_FOUND, "404 page not found")
+}
+
+/// Converts a result to a response, whether it is a success or an error.
+pub(crate) fn into_response(result: HttpResult) -> HttpResponse {
+    result.unwrap_or_else(|response| *response)
+}
+
 /// Redirects to the path that the request should have had.
 pub(crate) fn redirect(method: &Method, location: &str) -> HttpResponse {
     let mut response = match *method {
@@ -47,13 +59,19 @@ pub(crate) fn redirect(method: &Method, location: &str) -> HttpResponse {
     response
 }
 
-/// A 405 response, with an `Allow` header where etcd sends one.
-pub(crate) fn wrong_method(allowed: Option<&'static str>) -> HttpResponse {
-    let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
-    if let Some(allowed) = allowed {
-        response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+/// A 405 response without an `Allow` header, which etcd's lease endpoints do not send.
+pub(crate) fn wrong_method() -> ErrorResponse {
+    boxed_error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")
+}
+
+/// Rejects any method but `allowed`, and names that in the `Allow` header.
+pub(crate) fn check_method(method: &Method, allowed: &'static str) -> Result<(), ErrorResponse> {
+    if method == allowed {
+        return Ok(());
     }
-    response
+    let mut response = wrong_method();
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+    Err(response)
 }
 
 pub(crate) fn content(content_type: HeaderValue, body: impl Into<Bytes>) -> HttpResponse {
@@ -81,15 +99,15 @@ pub(crate) fn no_content() -> HttpResponse {
 }
 
 /// Rejects the request of a web page. No host name is known to be this member's.
-pub(crate) fn reject_page(head: &http::request::Parts) -> Option<HttpResponse> {
+pub(crate) fn reject_page(head: &http::request::Parts) -> Result<(), ErrorResponse> {
     // These serve as health checks.
     if matches!(
         PeerEndpoint::find(head.uri.path()),
         Some(PeerEndpoint::Version | PeerEndpoint::Probe)
     ) {
-        return None;
+        return Ok(());
     }
     let header = |name: &str| head.headers.get(name).map(HeaderValue::as_bytes);
-    let rejection = Sender::of(head.method.as_str(), None, header).check(|_| false);
-    rejection.err().map(|reason| error(StatusCode::FORBIDDEN, &reason.to_string()))
+    let verdict = Sender::of(head.method.as_str(), None, header).check(|_| false);
+    verdict.map_err(|reason| boxed_error(StatusCode::FORBIDDEN, &reason.to_string()))
 }

@@ -22,8 +22,9 @@ impl<'a> PromotionLogEntry<'a> {
         caller: &Caller,
         token: Option<&str>,
     ) -> Self {
-        let requester =
-            || Requester::peer(caller.address(), caller.common_name(), token, &requests.state);
+        let requester = || {
+            Requester::peer(caller.address, caller.common_name.as_deref(), token, &requests.state)
+        };
         let log = requests.access_log.as_deref().map(|log| (log, requester()));
         Self { log, member_id, result: Err(Error::Stopped) }
     }
