@@ -77,7 +77,7 @@ pub(crate) struct JournalMeta {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) wal_dir: Option<String>,
     pub(crate) repairs: Repairs,
-    /// How many copies of a database it has taken since a hash check last found no corruption.
+    /// How many copies of a database it has taken since an audit last found no corruption.
     pub(crate) copies: u32,
     pub(crate) replacements: u64,
     pub(crate) last_replacement: Option<Replacement>,

@@ -308,7 +308,7 @@ impl Replica {
                 let reason = self.detect_low_space(transferees);
                 self.transfer_leadership(&mut [reason], out);
             }
-            Event::MayLead(may_lead) => self.placement.is_distrusted = !may_lead,
+            Event::MayLead(may_lead) => self.placement.is_outvoted = !may_lead,
             Event::Stop => self.handle_stop(out),
         }
     }

@@ -32,7 +32,6 @@ use crate::{Config, ETCD_VERSION, GO_VERSION};
 /// The context passed to each thread's `start` function.
 pub(crate) struct Shared<'a> {
     pub(crate) config: &'a Config,
-    /// The extra settings at startup.
     /// The host's resource limits at startup.
     pub(crate) resources: Resources,
     pub(crate) clock: OsClock,

@@ -1,10 +1,11 @@
 //! Runs the [`IdentityCheck`] of a member that may have lost its data, and the check for
 //! [`MissedMembers`] that follows it after a restore.
 
-use raft::Message;
+use raft::{Message, RawNode};
 
-use super::{Replica, voters};
+use super::{Options, Replica, voters};
 use crate::identity::IdentityCheck;
+use crate::log_cache::LogCache;
 use crate::message::{Effect, Event};
 use crate::missed::{MissedMembers, RaftState};
 
@@ -24,34 +25,21 @@ impl Replica {
     }
 
     pub(super) fn tick_identity_check(&mut self, out: &mut Vec<Effect>) {
-        let Some(check) = &mut self.identity else {
-            if let Some(mut check) = self.missed.take() {
-                check.tick(self.raft_state(), out);
-                self.missed = Some(check);
-            }
-            return;
-        };
-        check.tick(self.node.progress().iter().map(|(id, _)| id), out);
-        self.campaign_if_only_voter();
+        if let Some(check) = &mut self.identity {
+            check.tick(self.node.progress().iter().map(|(id, _)| id), out);
+            self.campaign_if_only_voter();
+        } else if let Some(check) = &mut self.missed {
+            check.tick(raft_state(&self.node, &self.options), out);
+        }
     }
 
     pub(super) fn identity_admits(&mut self, message: &Message, out: &mut Vec<Effect>) -> bool {
         if let Some(check) = &mut self.identity {
             return check.admits(message, out);
         }
-        let Some(mut check) = self.missed.take() else { return true };
+        let Some(check) = &mut self.missed else { return true };
         let is_member = self.node.progress().iter().any(|(id, _)| id == message.from);
-        let is_admitted = check.admits(message, is_member, self.raft_state());
-        self.missed = Some(check);
-        is_admitted
-    }
-
-    fn raft_state(&self) -> RaftState {
-        RaftState {
-            leader: self.node.basic_status().soft_state.lead,
-            is_only_voter: voters(&self.node).map(|(id, _)| id).eq([self.options.id]),
-            election_ticks: self.options.election_ticks,
-        }
+        check.admits(message, is_member, raft_state(&self.node, &self.options))
     }
 
     pub(super) fn identity_allows_campaign(&self) -> bool {
@@ -75,5 +63,13 @@ impl Replica {
         if let Some((ended, missed)) = ended.zip(self.missed.as_mut()) {
             ended.unaware_peers().for_each(|id| missed.clear(id));
         }
+    }
+}
+
+fn raft_state(node: &RawNode<LogCache>, options: &Options) -> RaftState {
+    RaftState {
+        leader: node.basic_status().soft_state.lead,
+        is_only_voter: voters(node).map(|(id, _)| id).eq([options.id]),
+        election_ticks: options.election_ticks,
     }
 }

@@ -32,7 +32,7 @@ pub(super) struct Placement {
     /// The remaining ticks in which this member counts as short of disk space.
     pub(super) low_space_ticks: u32,
     /// Whether its data [does not let it lead](crate::Event::MayLead).
-    pub(super) is_distrusted: bool,
+    pub(super) is_outvoted: bool,
     /// Ticks since this member has last led, or had a heartbeat.
     pub(super) leaderless_ticks: u32,
     /// The voters that have more disk space.

@@ -11,7 +11,7 @@ use super::transfer_rules::Reason;
 
 impl Replica {
     pub(super) fn is_outvoted(&self) -> bool {
-        self.placement.is_distrusted
+        self.placement.is_outvoted
     }
 
     /// Whether this member leaves the election to the others. If they fail, they may need its log,

@@ -22,7 +22,7 @@ pub(super) fn register(metrics: &Metrics, state: &Arc<State>) {
     metrics.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
 }
 
-/// Reads the status once for each scrape, so that all values belong to the same hash check.
+/// Reads the status once for each scrape, so that all values belong to the same audit.
 struct SelfHealCollector {
     state: Arc<State>,
     descriptions: Vec<Desc>,
@@ -41,16 +41,16 @@ impl Collector for SelfHealCollector {
 }
 
 fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
-    let last_check = status.last_audit;
+    let last_audit = status.last_audit;
     let verified_at =
         status.last_replacement.as_ref().and_then(|replacement| replacement.verified_at);
-    let checks_total = optional::self_heal_audits_total();
-    let last_outcome = optional::self_heal_last_audit_verdict();
-    for outcome in Verdict::ALL {
-        let count = status.audits.get(&outcome).copied().unwrap_or(0);
-        checks_total.with_label_values(&[outcome.name()]).inc_by(count);
-        let is_last = last_check.is_some_and(|last_check| last_check.verdict == outcome);
-        last_outcome.with_label_values(&[outcome.name()]).set(is_last.into());
+    let audits_total = optional::self_heal_audits_total();
+    let last_verdict = optional::self_heal_last_audit_verdict();
+    for verdict in Verdict::ALL {
+        let count = status.audits.get(&verdict).copied().unwrap_or(0);
+        audits_total.with_label_values(&[verdict.name()]).inc_by(count);
+        let is_last = last_audit.is_some_and(|last_audit| last_audit.verdict == verdict);
+        last_verdict.with_label_values(&[verdict.name()]).set(is_last.into());
     }
     let replacements_total = optional::self_heal_replacements_total();
     replacements_total.inc_by(status.replacements);
@@ -59,18 +59,18 @@ fn collectors(status: &Status) -> Vec<Box<dyn Collector>> {
     repairs_total.with_label_values(&["database"]).inc_by(status.repairs.databases);
     vec![
         Box::new(repairs_total),
-        Box::new(checks_total),
-        Box::new(last_outcome),
+        Box::new(audits_total),
+        Box::new(last_verdict),
         Box::new(replacements_total),
         with_value(optional::self_heal_alarm(), status.alarm.is_some().into()),
         with_value(optional::self_heal_dry_run(), status.is_dry_run.into()),
         with_value(
             optional::self_heal_last_audit_revision(),
-            last_check.map_or(0, |last_check| last_check.revision),
+            last_audit.map_or(0, |last_audit| last_audit.revision),
         ),
         with_value(
             optional::self_heal_last_audit_timestamp_seconds(),
-            last_check.map_or(0, |last_check| last_check.time.as_secs().cast_signed()),
+            last_audit.map_or(0, |last_audit| last_audit.time.as_secs().cast_signed()),
         ),
         with_value(
             optional::self_heal_last_replacement_timestamp_seconds(),
