@@ -57,8 +57,7 @@ impl InitialCluster {
         names::hostnames_to_resolve(advertised.iter().chain(initial))
     }
 
-    /// Checks the list for bootstrapping a new cluster. `uses_discovery` tells whether the members
-    /// are found by discovery.
+    /// Checks the list for bootstrapping a new cluster.
     ///
     /// # Errors
     /// See [`InitialError`].
@@ -66,16 +65,11 @@ impl InitialCluster {
         &self,
         name: &str,
         advertised: &[String],
-        uses_discovery: bool,
         names: &Names,
     ) -> Result<(), InitialError> {
         self.verify_name(name)?;
         self.verify_advertised(name, advertised, names)?;
-        self.verify_unique()?;
-        if self.members.is_empty() && !uses_discovery {
-            return Err(InitialError::Unset);
-        }
-        Ok(())
+        self.verify_unique()
     }
 
     /// Checks the list for a member that joins a running cluster.

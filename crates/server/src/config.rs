@@ -2,7 +2,6 @@
 
 mod access_log;
 mod advice;
-mod boot;
 mod discovery;
 mod enforcement;
 mod feature_gates;
@@ -22,6 +21,8 @@ use std::time::Duration;
 
 use apply::{AutoCompaction, DefragRatio};
 use cluster::{TimeLimits, Url};
+use datadir::DataDir;
+use platform::OsDisk;
 use settings::{ExtraSettings, Values, table};
 
 pub use self::access_log::AccessLogFile;
@@ -276,6 +277,16 @@ impl Config {
     /// How long the member waits for other members and for disks.
     pub(crate) fn timeouts(&self) -> TimeLimits {
         TimeLimits::new(Duration::from_millis(self.election_ms))
+    }
+
+    /// The advertised peer URLs, as text.
+    pub(crate) fn peer_urls(&self) -> Vec<String> {
+        self.advertise_peer_urls.iter().map(ToString::to_string).collect()
+    }
+
+    /// Where the member's files are.
+    pub(crate) fn files(&self) -> DataDir<OsDisk> {
+        DataDir::new(OsDisk, &self.data_dir(), self.wal_dir.as_deref())
     }
 
     /// The WAL directory, with its default filled in.

@@ -217,8 +217,7 @@ impl Member {
         let port = ports.peer_port();
         let open = || Disks::open(context, clock, start_mode, port);
         let (disks, mut loaded) = force_flag::answer_while(is_forced, config, tls, port, open)?;
-        let failover_detector =
-            SharedDetector::new(config, config.extra.standby(), loaded.cluster.id());
+        let failover_detector = SharedDetector::new(config, loaded.cluster.id());
         let standby = context.prepare_standby(&mut loaded, &failover_detector);
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
@@ -342,7 +341,7 @@ impl Member {
 
 fn data_check(config: &Config) -> DataCheck {
     if config.self_heal {
-        // The first hash check replaces etcd's comparison, which cannot tell which member is wrong.
+        // The first audit replaces etcd's comparison, which cannot tell which member is wrong.
         DataCheck::Pages
     } else if config.feature_gates.initial_corrupt_check {
         DataCheck::Hashes

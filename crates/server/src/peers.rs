@@ -8,7 +8,6 @@ pub(crate) mod hedging;
 pub(crate) mod http_client;
 pub(crate) mod members;
 pub(crate) mod origin_check;
-pub(crate) mod promotion;
 mod promotion_log;
 pub(crate) mod reconnect;
 pub(crate) mod requests;

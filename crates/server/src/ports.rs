@@ -70,7 +70,7 @@ impl Ports {
         transport: &Arc<Transport>,
     ) -> Result<Acceptors, LaunchError> {
         let Self { peers, clients, limits, lobby } = self;
-        let stopper = Stopper::new().map_err(LaunchError::resources)?;
+        let stopper = Stopper::new()?;
         let readiness = Arc::clone(&shared.readiness);
         let mut threads = vec![peers.start(transport, limits.peers.clone(), &stopper)?];
         threads.extend(clients.start(shared, security, &limits, &stopper, lobby).inspect_err(

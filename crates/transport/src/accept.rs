@@ -15,14 +15,12 @@ use crate::secure::Tls;
 pub enum Socket {
     /// A TCP connection.
     Tcp(TcpStream),
-    /// A TCP connection on which the other side speaks TLS.
-    Tls(TcpStream),
     /// A connection over a Unix socket.
     Unix(UnixStream),
 }
 
-/// Prepares a socket that was accepted on the peer port, with a TLS handshake if `is_secure` is set
-/// or the socket needs it. If that fails, it is logged and `None` is returned.
+/// Prepares a socket that was accepted on the peer port, with a TLS handshake if `is_secure` is
+/// set. If that fails, it is logged and `None` is returned.
 pub(crate) async fn open_socket(
     tls: Option<&Tls>,
     socket: Socket,
@@ -39,14 +37,13 @@ pub(crate) async fn open_socket(
         tokio::net::UnixStream::from_std(stream)
     };
     let log_failure = |error: io::Error| info!(%error, "{REJECTED}");
-    let is_secure = is_secure || matches!(socket, Socket::Tls(_));
     if is_secure && tls.is_none() {
         log_failure(io::Error::other("no certificate for this listener"));
         return None;
     }
     let listener_tls = if is_secure { tls } else { None };
     let (address, remote_name, handshake_result) = match socket {
-        Socket::Tcp(stream) | Socket::Tls(stream) => {
+        Socket::Tcp(stream) => {
             let stream = open_tcp(stream).map_err(log_failure).ok()?;
             let address = stream.peer_addr().ok();
             let Some(tls) = listener_tls else {

@@ -9,12 +9,11 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use raft::{Message, SnapshotStatus};
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 use wal::snap::Snapshotter;
 
 use crate::accept::{Socket, open_socket};
-use crate::client::{Answer, Call};
 use crate::config::Config;
 use crate::event::{Caller, Event, Owner};
 use crate::handler;
@@ -164,22 +163,13 @@ impl Transport {
     /// Serves a connection that was accepted on the peer port. `guard` is dropped when the
     /// connection ends.
     pub fn serve(&self, socket: Socket, guard: impl Send + 'static) {
-        self.open_and_serve(socket, false, true, guard);
+        self.serve_with(socket, false, true, guard);
     }
 
-    /// Like [`Transport::serve`], for any kind of connection on which the other side speaks TLS.
-    pub fn serve_secure(&self, socket: Socket, guard: impl Send + 'static) {
-        self.open_and_serve(socket, true, true, guard);
-    }
-
-    /// Like [`Transport::serve`], or with `is_secure` like [`Transport::serve_secure`], but closes
-    /// the connection after one request or stream. It is for a port that is short of file
-    /// descriptors, because other members keep their idle connections open.
-    pub fn serve_once(&self, socket: Socket, is_secure: bool, guard: impl Send + 'static) {
-        self.open_and_serve(socket, is_secure, false, guard);
-    }
-
-    fn open_and_serve(
+    /// Like [`Transport::serve`]. With `is_secure`, the other side speaks TLS. Without
+    /// `keep_alive`, the connection is closed after one request or stream. That is for a port that
+    /// is short of file descriptors, because other members keep their idle connections open.
+    pub fn serve_with(
         &self,
         socket: Socket,
         is_secure: bool,
@@ -228,11 +218,6 @@ impl Transport {
             "added remote peer"
         );
         Ok(())
-    }
-
-    /// Adds a member that needs responses, although it is not in the local Raft log yet.
-    pub fn add_remote(&self, id: u64, urls: &[String]) {
-        self.shared.add_remote(id, urls);
     }
 
     /// Removes a member permanently: from now on, its messages are rejected.
@@ -343,17 +328,6 @@ impl Transport {
             let peer = peer.ok_or(io::ErrorKind::NotFound)?;
             mtu_probe::send(&peer).await
         }
-    }
-
-    /// Sends a request outside the Raft protocol to another member.
-    #[must_use]
-    pub fn call(&self, call: Call) -> oneshot::Receiver<io::Result<Answer>> {
-        let (sender, receiver) = oneshot::channel();
-        self.shared.handle.spawn(async move {
-            // The caller may have dropped the receiver.
-            let _ = sender.send(call.send().await);
-        });
-        receiver
     }
 
     /// The runtime of the thread `peers`, for other tasks that talk to members.

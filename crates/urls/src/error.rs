@@ -15,9 +15,6 @@ pub enum InitialError {
     /// Two members have the same URL.
     #[error("initial cluster {0} has duplicate url")]
     DuplicateUrl(String),
-    /// There is neither a list of members nor discovery.
-    #[error("initial cluster unset and no discovery endpoints found")]
-    Unset,
     /// The list has URLs for this member that it does not advertise.
     #[error(
         "--initial-cluster has {missing} but missing from --initial-advertise-peer-urls={advertised} ({reason})"

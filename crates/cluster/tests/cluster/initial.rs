@@ -74,8 +74,7 @@ fn unacceptable_urls() {
 #[test]
 fn bootstrap_texts() {
     let check = |name: &str, text: &str, advertised: &[&str]| {
-        let result =
-            initial(text).verify_bootstrap(name, &urls(advertised), false, &Names::default());
+        let result = initial(text).verify_bootstrap(name, &urls(advertised), &Names::default());
         result.map_or_else(|err| err.to_string(), |()| "ok".to_owned())
     };
     let cases: [(&str, &str, &[&str], &str); 7] = [

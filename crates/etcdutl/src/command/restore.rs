@@ -141,7 +141,7 @@ fn new_cluster(input: &Input) -> Result<Cluster> {
     let hosts = initial.names_to_resolve(&name, &advertised);
     let names: Names =
         progress::step("resolving the peer URLs", || hosts.into_iter().map(resolve_host).collect());
-    initial.verify_bootstrap(&name, &advertised, false, &names)?;
+    initial.verify_bootstrap(&name, &advertised, &names)?;
     let mut cluster = Cluster::bootstrap(&initial, &input.text("initial-cluster-token"))?;
     let local_id = cluster.member_by_name(&name).expect("the name was verified").id;
     cluster.set_ids(local_id, cluster.id());

@@ -23,7 +23,7 @@ impl Config {
 
     /// The words for this member that the settings give.
     pub(crate) fn words(&self) -> MemberWords {
-        let urls = url_strings(&self.advertise_peer_urls);
+        let urls = self.peer_urls();
         let single_member_cluster: Vec<String> =
             urls.iter().map(|url| format!("{}={url}", self.name)).collect();
         // The cluster is queried when the command runs, because the ID may be lost with the WAL,
@@ -37,13 +37,13 @@ impl Config {
         let data_dir = PathBuf::from_iter(self.data_dir().components());
         let wal_dir = self.wal_dir.as_deref();
         let dirs = Vec::from_iter([&*data_dir].into_iter().chain(wal_dir).map(shell::path));
-        let client_urls = url_strings(&self.advertise_client_urls);
+        let client_url = self.advertise_client_urls.first().map(Url::to_string);
         MemberWords {
             id,
             name: shell::word(&self.name),
             peer_urls: shell::word(&urls.join(",")),
             initial_cluster: shell::word(&single_member_cluster.join(",")),
-            client_url: shell::word(client_urls.first().map_or("CLIENT-URL", String::as_str)),
+            client_url: shell::word(client_url.as_deref().unwrap_or("CLIENT-URL")),
             other_peer: self.curl_args_for_peer(&urls),
             data_dir: shell::path(&data_dir),
             dirs: dirs.join(" "),
@@ -71,10 +71,6 @@ impl Config {
         args.push(shell::word(other_url.map_or("PEER-URL", String::as_str)));
         args.join(" ")
     }
-}
-
-fn url_strings(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(ToString::to_string).collect()
 }
 
 #[cfg(test)]

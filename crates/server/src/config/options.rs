@@ -117,8 +117,7 @@ pub(crate) fn boot(config: &Config, options: &LaunchOptions) -> boot::Options {
     };
     let unix_time = OsClock::new().unix_time();
     let is_explicit = config.advertise_peer_urls != config.implicit_peer_urls;
-    let urls = config.advertise_peer_urls.iter().filter(|_| is_explicit);
-    let peer_urls = urls.map(ToString::to_string).collect();
+    let peer_urls = if is_explicit { config.peer_urls() } else { Vec::new() };
     boot::Options { backend, log, replay, max_learners: config.max_learners, peer_urls, unix_time }
 }
 

@@ -105,11 +105,11 @@ impl Config {
     /// URLs that differ as strings are not compared, because that needs DNS lookups.
     fn check_initial_cluster(&self) -> Result<(), InitialError> {
         let initial = InitialCluster::parse(&self.initial_cluster)?;
-        let advertised: Vec<_> = self.advertise_peer_urls.iter().map(ToString::to_string).collect();
+        let advertised = self.peer_urls();
         let needs_lookups = !initial.names_to_resolve(&self.name, &advertised).is_empty();
         match self.initial_cluster_existing || needs_lookups {
             true => initial.verify_join(&self.name),
-            false => initial.verify_bootstrap(&self.name, &advertised, false, &Names::default()),
+            false => initial.verify_bootstrap(&self.name, &advertised, &Names::default()),
         }
     }
 }

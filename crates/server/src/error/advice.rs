@@ -265,7 +265,7 @@ fn initial_cluster_advice(error: &InitialError, words: &MemberWords) -> String {
         E::Unresolved { .. } => {
             "check the host names with `getent hosts HOST`, or write the same URLs in --initial-advertise-peer-urls as in --initial-cluster"
         }
-        E::NoUrls | E::Url(_) | E::DuplicateUrl(_) | E::Unset | E::IdenticalId(_) | E::NoId => {
+        E::NoUrls | E::Url(_) | E::DuplicateUrl(_) | E::IdenticalId(_) | E::NoId => {
             "list each member in --initial-cluster as NAME=SCHEME://HOST:PORT, with a peer URL of its own. `etcd check-config FLAGS` checks the result"
         }
         E::UnequalCount | E::NoMatch { .. } | E::Ambiguous { .. } => {
@@ -319,7 +319,7 @@ mod tests {
             (E::Database(text()), "etcdutl backup repair"),
             (E::Database(text()), "etcdutl verify"),
             (E::Corrupt(text()), "etcdctl endpoint hashkv"),
-            (InitialError::Unset.into(), "etcd check-config"),
+            (InitialError::NoId.into(), "etcd check-config"),
             (E::OtherMembers(text()), "etcdctl member add"),
             (E::ClusterUnreachable(text()), "curl"),
             (E::AlreadyBootstrapped(1), "etcdctl member remove"),

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backend::{AUTH_ENABLED_KEY, Bucket};
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use transport::{Donor, SnapshotDb};
@@ -28,8 +27,7 @@ impl Donor for DataSnapshot {
 
     fn has_authentication(&self) -> bool {
         // The record may be on a corrupted page.
-        let record = self.reader.get(Bucket::Auth, AUTH_ENABLED_KEY);
-        !record.is_ok_and(|record| record.as_deref() != Some(&[1]))
+        cluster::is_auth_enabled(&self.reader).unwrap_or(true)
     }
 
     fn records(&self, request: &[u8]) -> Bytes {

@@ -16,8 +16,8 @@ use replica::Event;
 use tracing::{error, info, warn};
 
 use super::pages::PageChecker;
-use super::peer_query::PeerQuerier;
 use crate::LaunchError;
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 use crate::shared::fatal::fatal;
@@ -35,7 +35,7 @@ pub(crate) struct Healer {
     monitor: Monitor<OsDisk>,
     requests: Arc<PeerRequests>,
     record: Arc<HealRecord>,
-    querier: PeerQuerier,
+    peer_client: PeerHttpClient,
     /// `--join-incarnation`, if the member has `--join`.
     join_incarnation: Option<String>,
     /// Whether a peer reported this member as removed, for a reason other than its replacement.
@@ -67,7 +67,7 @@ impl Healer {
             monitor,
             requests: Arc::clone(requests),
             record: Arc::clone(record),
-            querier: PeerQuerier::new(&requests.tls, config.timeouts().short_request()),
+            peer_client: PeerHttpClient::new(&requests.tls, config.timeouts().short_request()),
             join_incarnation: config.extra.join().then(|| config.extra.join_incarnation()),
             was_rejected_as_removed: false,
             has_journal_failed: false,
@@ -85,11 +85,11 @@ impl Healer {
     }
 
     pub(crate) fn page_checker(&self) -> PageChecker {
-        let Self { requests, record, querier, .. } = self;
+        let Self { requests, record, peer_client, .. } = self;
         PageChecker {
             requests: Arc::clone(requests),
             record: Arc::clone(record),
-            querier: querier.clone(),
+            peer_client: peer_client.clone(),
         }
     }
 
@@ -97,14 +97,14 @@ impl Healer {
     /// is running on data that predates the replacement.
     pub(crate) async fn on_removed(&mut self) {
         let local_cluster = self.requests.state.cluster();
-        let querier = &self.querier;
+        let peer_client = &self.peer_client;
         // This order ensures that a replacement added between the two responses is not missed.
         let shows_replacement = async |url: &String| {
-            let report = querier.fetch_report(url).await;
+            let report = peer_client.fetch_report(url).await;
             if report.is_some_and(|report| report.keeps_place_of(&local_cluster)) {
                 return true;
             }
-            let remote_cluster = querier.peer_client.members(url).await;
+            let remote_cluster = peer_client.members(url).await;
             remote_cluster.is_ok_and(|remote| is_replaced(&local_cluster, &remote))
         };
         let peers = local_cluster.members().filter(|member| member.id != local_cluster.local_id());

@@ -8,7 +8,7 @@ use backend::PageRepairer;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::peer_query::PeerQuerier;
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
@@ -17,7 +17,7 @@ use crate::shared::heal_record::HealRecord;
 pub(crate) struct PageChecker {
     pub(super) requests: Arc<PeerRequests>,
     pub(crate) record: Arc<HealRecord>,
-    pub(super) querier: PeerQuerier,
+    pub(super) peer_client: PeerHttpClient,
 }
 
 impl PageChecker {
@@ -42,12 +42,12 @@ impl PageChecker {
         let peers = members.filter(|member| member.id != cluster.local_id());
         for url in peers.flat_map(|member| &member.peer_urls) {
             let query = |request| {
-                let querier = self.querier.clone();
+                let peer_client = self.peer_client.clone();
                 let url = url.clone();
                 let cluster_id = cluster.id();
                 // Spawned as a task, so that runtime shutdown cancels the request.
                 let in_flight =
-                    async move { querier.fetch_records(&url, cluster_id, request).await };
+                    async move { peer_client.fetch_records(&url, cluster_id, request).await };
                 runtime.block_on(runtime.spawn(in_flight)).ok().flatten()
             };
             let write_result = repairer.write_pages(query);

@@ -6,7 +6,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use api::http::PeerEndpoint;
-use audit::{PeerReport, Response};
+use audit::{PeerHash, PeerReport, Response};
 use bytes::Bytes;
 use cluster::{Cluster, Contact, Member, PeerRelease, TimeLimits};
 use futures_util::future::join_all;
@@ -14,10 +14,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use heal::{Answer, Precheck, Round};
 use platform::OsDisk;
 use tokio::time::timeout;
-use transport::{Call, Download, PeerUrl, SUCCESSOR_HEADER, Tls};
+use transport::{Call, Download, PeerUrl, SUCCESSOR_HEADER};
 
 use crate::peers::http_client::{
-    HashError, JOINING_MESSAGE, NO_DATA_MESSAGE, PeerHttpClient, PeerHttpError, expect_status,
+    HashError, JOINING_MESSAGE, NO_DATA_MESSAGE, PeerHttpClient, PeerHttpError, cluster_id,
+    expect_status,
 };
 
 /// The revision of the first write.
@@ -28,7 +29,7 @@ pub(super) const HEALING_MESSAGE: &str = "this member waits to heal";
 /// Why a URL has no `/members` endpoint.
 const NOT_A_PEER_PORT: &str = "status 404: this is not a peer port. Is it the one for clients?";
 
-/// The revision at which [`PeerQuerier::query_all`] fetches hashes.
+/// The revision at which [`PeerHttpClient::query_all`] fetches hashes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HashTarget {
     pub(super) revision: i64,
@@ -36,7 +37,7 @@ pub(super) struct HashTarget {
     pub(super) database_bytes: u64,
 }
 
-/// The result of [`PeerQuerier::query_all`].
+/// The result of [`PeerHttpClient::query_all`].
 #[derive(Debug, Default)]
 pub(super) struct QueryResults {
     pub(super) responses: Round,
@@ -49,23 +50,13 @@ pub(super) struct QueryResults {
 }
 
 /// A member's response, with its cluster's fencing state.
-struct PeerResponse<T> {
-    body: T,
+struct PeerResponse {
+    membership: Answer,
     /// Whether the member knows that its cluster was fenced by a failover.
     is_fenced: bool,
 }
 
-/// Makes requests to other members.
-#[derive(Clone)]
-pub(super) struct PeerQuerier {
-    pub(super) peer_client: PeerHttpClient,
-}
-
-impl PeerQuerier {
-    pub(super) fn new(tls: &Tls, timeout: Duration) -> Self {
-        Self { peer_client: PeerHttpClient::new(tls, timeout) }
-    }
-
+impl PeerHttpClient {
     /// Fetches the member list from all URLs concurrently. Given a `hash_target`, it also fetches
     /// their hashes.
     pub(super) async fn query_all(
@@ -76,7 +67,7 @@ impl PeerQuerier {
         let query = |url: String| async move {
             let result = self.query_member(&url).await;
             let started_at = Instant::now();
-            let membership = result.as_ref().ok().map(|response| &response.body);
+            let membership = result.as_ref().ok().map(|response| &response.membership);
             let report = self.fetch_responder_hash(&url, membership, hash_target).await;
             (url, result, report, started_at.elapsed())
         };
@@ -92,7 +83,7 @@ impl PeerQuerier {
                 results.responses.waiting_urls.insert(url.clone());
             }
             match result {
-                Ok(PeerResponse { body: membership, is_fenced }) => {
+                Ok(PeerResponse { membership, is_fenced }) => {
                     if is_fenced {
                         results.responses.superseded_urls.insert(url.clone());
                     }
@@ -109,7 +100,7 @@ impl PeerQuerier {
 
     /// Records in `responses` which peers run quorate, which are standbys, and the cluster version.
     pub(super) async fn query_releases(&self, urls: BTreeSet<String>, responses: &mut Round) {
-        let versions = join_all(urls.iter().map(|url| self.peer_client.version(url))).await;
+        let versions = join_all(urls.iter().map(|url| self.version(url))).await;
         for (url, response) in urls.into_iter().zip(versions) {
             let Ok(response) = response else { continue };
             let is_healing = response.status == 503
@@ -150,52 +141,39 @@ impl PeerQuerier {
     }
 
     pub(super) async fn fetch_report(&self, url: &str) -> Option<PeerReport> {
-        self.peer_client.report(url).await.flatten()
+        self.report(url).await.flatten()
     }
 
     /// Fetches a member's view of the membership, and determines whether it is up to date.
-    async fn query_member(&self, url: &str) -> Result<PeerResponse<Answer>, PeerHttpError> {
-        let PeerResponse { body: cached_view, is_fenced } = match self.members(url).await {
+    async fn query_member(&self, url: &str) -> Result<PeerResponse, PeerHttpError> {
+        let response = self.get(url, PeerEndpoint::Members).await?;
+        let is_fenced = response.headers.contains_key(SUCCESSOR_HEADER);
+        let cached_view = match read_members_and_denylist(response) {
             Err(PeerHttpError::Status { status: 503, body }) if body == NO_DATA_MESSAGE => {
-                return Ok(PeerResponse { body: Answer::Empty, is_fenced: false });
+                return Ok(PeerResponse { membership: Answer::Empty, is_fenced: false });
             }
             result => result?,
         };
         // A cluster that is bootstrapping may have no leader, and a read would wait for one.
         let membership = if !cached_view.members().any(Member::is_published) {
             self.probe_for_keys(url, cached_view).await?
-        } else if self.peer_client.catch_up(url).await.is_err() {
+        } else if self.catch_up(url).await.is_err() {
             Answer::Stale(cached_view)
         } else {
-            Answer::Current(self.members(url).await?.body)
+            Answer::Current(read_members_and_denylist(self.get(url, PeerEndpoint::Members).await?)?)
         };
-        Ok(PeerResponse { body: membership, is_fenced })
-    }
-
-    /// Like [`PeerHttpClient::members`], with the blocked peer URLs, and with whether the member
-    /// knows of a failover.
-    async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PeerHttpError> {
-        let response = expect_status(self.peer_client.get(url, PeerEndpoint::Members).await?, 200)?;
-        let id = response.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
-        let id = id.unwrap_or_default();
-        let id =
-            u64::from_str_radix(id, 16).map_err(|_| PeerHttpError::ClusterId(id.to_owned()))?;
-        Ok(PeerResponse {
-            body: Cluster::from_page(id, &response.body)?,
-            is_fenced: response.headers.contains_key(SUCCESSOR_HEADER),
-        })
+        Ok(PeerResponse { membership, is_fenced })
     }
 
     /// Checks whether a member has keys even though its cluster has never served clients.
     async fn probe_for_keys(&self, url: &str, cluster: Cluster) -> Result<Answer, PeerHttpError> {
         // A member with a large database is slow to hash it, but one without keys responds at once.
-        if self.peer_client.hash(url, cluster.id(), FIRST_WRITE_REVISION).await
-            == Err(HashError::Future)
-        {
+        let hash = self.hash(url, cluster.id(), FIRST_WRITE_REVISION).await;
+        if matches!(hash, Ok((PeerHash::Future, _))) {
             return Ok(Answer::Stale(cluster));
         }
         // The keys may also have been written since the first response, or the member may be gone.
-        let cluster = self.peer_client.members(url).await?;
+        let cluster = self.members(url).await?;
         let has_served = cluster.members().any(Member::is_published);
         Ok(if has_served { Answer::Stale(cluster) } else { Answer::Restored(cluster) })
     }
@@ -213,13 +191,13 @@ impl PeerQuerier {
             Answer::Restored(cluster) | Answer::Stale(cluster) => (cluster, false),
             Answer::Current(cluster) => (cluster, true),
         };
-        let report = self.peer_client.report(url).await?;
-        let result = self.peer_client.hash_to_compare(url, cluster.id(), revision, database_bytes);
+        let report = self.report(url).await?;
+        let result = self.hash_to_compare(url, cluster.id(), revision, database_bytes);
         let hash = match result.await {
             Err(HashError::OtherCluster) => return None,
             result => result.ok().map(|(hash, _)| hash),
         };
-        let standing = self.peer_client.version(url).await.ok()?.standing;
+        let standing = self.version(url).await.ok()?.standing;
         Some(Response { report, standing, ..Response::new(hash, is_caught_up) })
     }
 
@@ -231,8 +209,8 @@ impl PeerQuerier {
     ) -> Result<(), PeerHttpError> {
         let url = PeerUrl::parse(url).map_err(io::Error::other)?;
         // A proposal must not be sent twice, so it gets a connection of its own.
-        let call = Call::raft(url, cluster_id, message, self.peer_client.timeout);
-        expect_status(call.with_tls(Some(&self.peer_client.tls)).send().await?, 204).map(drop)
+        let call = Call::raft(url, cluster_id, message, self.timeout);
+        expect_status(call.with_tls(Some(&self.tls)).send().await?, 204).map(drop)
     }
 
     /// Sends the repair request of a [`backend::PageRepairer`] to a member.
@@ -242,9 +220,8 @@ impl PeerQuerier {
         cluster_id: u64,
         request: Bytes,
     ) -> Option<Bytes> {
-        let call =
-            Call::records(PeerUrl::parse(url).ok()?, cluster_id, request, self.peer_client.timeout);
-        let response = self.peer_client.connections.send(call).await.ok()?;
+        let call = Call::records(PeerUrl::parse(url).ok()?, cluster_id, request, self.timeout);
+        let response = self.connections.send(call).await.ok()?;
         if response.status == 200 { Some(response.body) } else { None }
     }
 
@@ -255,7 +232,11 @@ impl PeerQuerier {
         cluster_id: u64,
     ) -> io::Result<Download> {
         let url = PeerUrl::parse(url).map_err(io::Error::other)?;
-        Download::begin(url, Some(&self.peer_client.tls), cluster_id, self.peer_client.timeout)
-            .await
+        Download::begin(url, Some(&self.tls), cluster_id, self.timeout).await
     }
+}
+
+fn read_members_and_denylist(response: transport::Answer) -> Result<Cluster, PeerHttpError> {
+    let response = expect_status(response, 200)?;
+    Ok(Cluster::from_page(cluster_id(&response)?, &response.body)?)
 }

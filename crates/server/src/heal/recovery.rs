@@ -1,9 +1,9 @@
 //! Runs startup recovery ([`StartupRecovery`]) for a member without usable data. The client ports
 //! stay closed, unless it has to wait: then a [`Lobby`] says why.
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
@@ -20,17 +20,16 @@ use tracing::{info, warn};
 use transport::{Declined, Donor};
 
 use super::donor::DataSnapshot;
-use super::peer_query::{HEALING_MESSAGE, HashTarget, PeerQuerier, QueryResults};
+use super::peer_query::{HEALING_MESSAGE, HashTarget, QueryResults};
 use super::{disk_error, log_repaired_pages};
 use crate::config::security::Security;
-use crate::peers::http_client::{JOINING_MESSAGE, NO_DATA_MESSAGE};
+use crate::peers::http_client::{JOINING_MESSAGE, NO_DATA_MESSAGE, PeerHttpClient};
 use crate::ports::connection_limit::ConnectionLimits;
-use crate::ports::listener::Stopper;
 use crate::ports::lobby::Lobby;
 use crate::ports::open_lobby;
 use crate::ports::peer_port::PeerPort;
 use crate::ports::probe_port::ProbePort;
-use crate::shared::spawn::{join, new_runtime};
+use crate::shared::spawn::new_runtime;
 use crate::shared::start_report::StartReport;
 use crate::start::data_dir::lock;
 use crate::start::failure::StartFailure;
@@ -85,7 +84,7 @@ pub(super) fn admit(
     }
     let request_timeout = config.timeouts().short_request();
     match resumed_mode {
-        Some(Start::Ordinary) if !precheck(PeerQuerier::new(tls, request_timeout), files)? => {}
+        Some(Start::Ordinary) if !precheck(PeerHttpClient::new(tls, request_timeout), files)? => {}
         Some(start_mode) => return Ok(start_mode),
         None => {}
     }
@@ -106,16 +105,14 @@ pub(super) fn admit(
         _ => HEALING_MESSAGE,
     };
     let runtime = new_runtime()?;
-    let stopper = Stopper::new().map_err(LaunchError::resources)?;
     let handle = runtime.handle().clone();
-    let port_tls = tls.clone();
     let connection_limit = ConnectionLimits::from_fd_limit(config)?.peers;
     let (incoming_tx, mut incoming) = mpsc::channel(INCOMING_REQUESTS_MAX);
     let donor = recovery
         .records()
         .map(|reader| Arc::new(DataSnapshot { cluster_id, reader }) as Arc<dyn Donor>);
-    let acceptor = port.accept(connection_limit, &stopper, move |socket, permit, is_secure| {
-        let tls = if is_secure { Some(port_tls.clone()) } else { None };
+    let decline = move |socket, permit, is_secure: bool| {
+        let tls = is_secure.then(|| tls.clone());
         let incoming_tx = incoming_tx.clone();
         let donor = donor.clone();
         handle.spawn(async move {
@@ -128,8 +125,8 @@ pub(super) fn admit(
             }
             drop(permit);
         });
-    })?;
-    let querier = PeerQuerier::new(tls, request_timeout);
+    };
+    let peer_client = PeerHttpClient::new(tls, request_timeout);
     let run_recovery = move || {
         // If there are other members, they dial this one ten times a second.
         if !recovery.knows_others()
@@ -141,7 +138,7 @@ pub(super) fn admit(
         RecoveryLoop {
             words: config.words(),
             recovery,
-            querier,
+            peer_client,
             files,
             locked,
             report,
@@ -150,32 +147,20 @@ pub(super) fn admit(
         }
         .run(incoming, || open_lobby(config, security, report).ok())
     };
-    let start_mode = on_scoped_thread(run_recovery);
-    stopper.stop();
-    join(acceptor);
-    start_mode
+    port.accept_while(&connection_limit, decline, run_recovery)?
 }
 
 /// Returns whether a member with intact data may join the members that run at the URLs of its
 /// cluster.
-fn precheck(querier: PeerQuerier, files: &DataDir<OsDisk>) -> Result<bool, LaunchError> {
+fn precheck(peer_client: PeerHttpClient, files: &DataDir<OsDisk>) -> Result<bool, LaunchError> {
     let to_launch_error = |err| disk_error(files, err);
     let precheck_state = Precheck::new(files).map_err(to_launch_error)?;
-    let runtime = new_runtime()?;
-    let check_ref = &precheck_state;
-    let reports = on_scoped_thread(move || runtime.block_on(querier.fetch_reports(check_ref)));
+    let reports = new_runtime()?.block_on(peer_client.fetch_reports(&precheck_state));
     precheck_state.finish(&reports).map_err(to_launch_error)
 }
 
-/// The calling thread may belong to another runtime, inside which this one must not block.
-fn on_scoped_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
-    let result = thread::scope(|scope| scope.spawn(work).join());
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
 fn local_member_info(config: &Config, has_journal: bool) -> Result<StartupConfig, LaunchError> {
-    let mut peer_urls: Vec<_> =
-        config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let mut peer_urls = config.peer_urls();
     let mut other_members: Vec<Member> = Vec::new();
     // The journal lists the members, and the discovery service may no longer exist.
     if !has_journal || config.discovery.is_none() {
@@ -221,14 +206,14 @@ fn join_options(config: &Config) -> Join {
 /// names for addresses.
 fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> bool {
     let names = resolve::look_up(initial.names_to_resolve(&config.name, urls));
-    initial.verify_bootstrap(&config.name, urls, false, &names).is_ok()
+    initial.verify_bootstrap(&config.name, urls, &names).is_ok()
 }
 
 /// The peer queries of startup recovery. The peer port is served only while they block on the
 /// runtime.
 struct RecoveryLoop<'a> {
     recovery: StartupRecovery<OsDisk>,
-    querier: PeerQuerier,
+    peer_client: PeerHttpClient,
     words: shell::MemberWords,
     files: &'a DataDir<OsDisk>,
     locked: Locked<OsDisk>,
@@ -252,14 +237,14 @@ impl RecoveryLoop<'_> {
         let mut log_throttle = Throttle::new(LOG_REPEAT_INTERVAL);
         loop {
             self.repair_pages().map_err(to_launch_error)?;
-            let Self { recovery, querier, runtime, started_at, locked, .. } = &mut self;
+            let Self { recovery, peer_client, runtime, started_at, locked, .. } = &mut self;
             let hash_target = recovery
                 .revision_to_compare()
                 .map(|revision| HashTarget { revision, database_bytes });
             let QueryResults { mut responses, failures, reachable_urls, hash_duration } =
-                runtime.block_on(querier.query_all(recovery.urls(), hash_target));
+                runtime.block_on(peer_client.query_all(recovery.urls(), hash_target));
             if recovery.needs_releases(&responses) {
-                runtime.block_on(querier.query_releases(reachable_urls, &mut responses));
+                runtime.block_on(peer_client.query_releases(reachable_urls, &mut responses));
             }
             responses.elapsed = started_at.elapsed();
             while let Ok(request) = incoming.try_recv() {
@@ -277,7 +262,7 @@ impl RecoveryLoop<'_> {
                 }
                 Step::Propose { url, cluster_id, purpose, message } => {
                     report.working(&format!("self-heal: proposing to {purpose}"));
-                    let proposing = self.querier.propose(&url, cluster_id, &message);
+                    let proposing = self.peer_client.propose(&url, cluster_id, &message);
                     let error =
                         self.runtime.block_on(proposing).err().map(|cause| cause.to_string());
                     if log_throttle.is_due_for(purpose.clone(), Instant::now()) {
@@ -293,13 +278,13 @@ impl RecoveryLoop<'_> {
                         _ => report.waiting(wait_of(blocker), &format!("self-heal: {reason}")),
                     }
                     // A closed port is the quickest way to send clients to another member.
-                    if responses.elapsed >= self.querier.peer_client.timeout {
+                    if responses.elapsed >= self.peer_client.timeout {
                         lobby.get_or_insert_with(&open_lobby);
                     }
                     // The first requests from peers may take a moment to arrive.
                     let is_in_grace_period =
                         matches!(blocker, Blocker::NotCalled | Blocker::Unasked)
-                            && responses.elapsed < self.querier.peer_client.timeout;
+                            && responses.elapsed < self.peer_client.timeout;
                     if !is_in_grace_period
                         && log_throttle.is_due_for(reason.clone(), Instant::now())
                     {
@@ -312,7 +297,7 @@ impl RecoveryLoop<'_> {
                         // A cluster of etcd 3.4 never gives a new member the answers that it needs.
                         if self.recovery.cluster_id() == 0 {
                             let urls = Vec::from_iter(self.recovery.urls());
-                            let client = &self.querier.peer_client;
+                            let client = &self.peer_client;
                             self.runtime.block_on(old_peers::check_cluster_at(&urls, client))?;
                         }
                     }
@@ -329,10 +314,11 @@ impl RecoveryLoop<'_> {
     }
 
     fn repair_pages(&mut self) -> io::Result<()> {
-        let Self { recovery, querier, runtime, .. } = self;
+        let Self { recovery, peer_client, runtime, .. } = self;
         let cluster_id = recovery.cluster_id();
-        let query =
-            |url: &str, request| runtime.block_on(querier.fetch_records(url, cluster_id, request));
+        let query = |url: &str, request| {
+            runtime.block_on(peer_client.fetch_records(url, cluster_id, request))
+        };
         recovery.repair(query).map(|repaired| log_repaired_pages(&repaired))
     }
 
@@ -341,7 +327,8 @@ impl RecoveryLoop<'_> {
     fn copy_database(&mut self, url: &str) -> io::Result<Step> {
         self.report.working("self-heal: copying the database of another member");
         let fetch = async {
-            let download = self.querier.download_database(url, self.recovery.cluster_id()).await;
+            let download =
+                self.peer_client.download_database(url, self.recovery.cluster_id()).await;
             if download.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
             {
                 self.recovery.note_refused_copy();
@@ -358,7 +345,7 @@ impl RecoveryLoop<'_> {
                 }
                 file.write_all_at(chunk, offset)
             });
-            let in_flight = self.querier.query_all(
+            let in_flight = self.peer_client.query_all(
                 self.recovery.urls(),
                 Some(HashTarget { revision, database_bytes: bytes }),
             );

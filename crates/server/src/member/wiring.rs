@@ -228,11 +228,9 @@ impl Disks {
         let guarded_disk = || Layered::new(SystemDisk::default(), guard.clone());
         let wal = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));
-        let v2_stage = config.extra.v2_deprecation();
         let options = options::boot(config, options);
         let peers = PeerAccess { tls: &security.peers, port, report };
-        let loaded =
-            data_dir::load(&wal, &backend, config, &v2_stage, &options, peers, start_mode)?;
+        let loaded = data_dir::load(&wal, &backend, config, &options, peers, start_mode)?;
         let memory_lock =
             if config.memory_mlock { Some(MemoryLock::new(&loaded.storage)) } else { None };
         let reclaimer = threads::reclaim::start(clock)?;

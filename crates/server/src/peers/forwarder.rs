@@ -21,7 +21,6 @@ use tracing::debug;
 use transport::{Call, Connections, KEEP_ALIVES_PER_REQUEST_MAX, PeerUrl, Refusal};
 
 use self::attempt::{AttemptTask, Progress};
-use super::promotion::LocalPromoter;
 use super::requests::PeerRequests;
 use crate::ports::connection_limit::FdBudget;
 use crate::shared::inboxes::deliver;
@@ -33,14 +32,12 @@ const PROMOTIONS_MAX: usize = 4;
 pub(crate) async fn run(
     mut incoming: mpsc::Receiver<ForwardedRequest>,
     requests: Arc<PeerRequests>,
-    local_promoter: LocalPromoter,
     inboxes: Arc<[Arc<Inbox>]>,
     descriptors: Arc<FdBudget>,
 ) {
     // It holds at most one message for each in-flight request, and one for each attempt.
     let (progress_sender, mut progress) = mpsc::unbounded_channel();
-    let mut forwarder =
-        Forwarder::new(requests, local_promoter, inboxes, descriptors, progress_sender);
+    let mut forwarder = Forwarder::new(requests, inboxes, descriptors, progress_sender);
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
     loop {
         let now = forwarder.epoch.elapsed();
@@ -88,13 +85,11 @@ struct Forwarder {
     attempts: JoinSet<()>,
     progress: mpsc::UnboundedSender<Progress>,
     promotion_permits: Arc<Semaphore>,
-    local_promoter: Arc<LocalPromoter>,
 }
 
 impl Forwarder {
     fn new(
         requests: Arc<PeerRequests>,
-        local_promoter: LocalPromoter,
         inboxes: Arc<[Arc<Inbox>]>,
         descriptors: Arc<FdBudget>,
         progress: mpsc::UnboundedSender<Progress>,
@@ -109,7 +104,6 @@ impl Forwarder {
             attempts: JoinSet::new(),
             progress,
             promotion_permits: Arc::new(Semaphore::new(PROMOTIONS_MAX)),
-            local_promoter: Arc::new(local_promoter),
         }
     }
 
@@ -168,13 +162,12 @@ impl Forwarder {
         let requests = Arc::clone(&self.requests);
         let inboxes = Arc::clone(&self.inboxes);
         let promotion_permits = Arc::clone(&self.promotion_permits);
-        let local_promoter = Arc::clone(&self.local_promoter);
         tokio::spawn(async move {
             let auth_token = forwarded.auth_token.as_ref().map(auth::Token::as_str);
             let result = match timeout_at(forwarded.deadline, promotion_permits.acquire()).await {
                 // The RPC layer has already checked the user, who presented a client certificate.
                 Ok(_permit) if auth_token.is_none() && requests.state.auth.read().is_enabled() => {
-                    let promotion = Box::pin(local_promoter.promote(id));
+                    let promotion = Box::pin(requests.promote_without_token(id));
                     match timeout_at(forwarded.deadline, promotion).await {
                         // Its read times out at about the same time, and must give the same error.
                         Err(_) | Ok(Err(Error::Timeout)) => Err(deadline_error(&requests)),

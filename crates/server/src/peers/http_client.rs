@@ -52,10 +52,6 @@ pub(crate) enum PeerHttpError {
 /// Why a member does not return its hash.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HashError {
-    #[error("{}", api::Error::Compacted.internal_message())]
-    Compacted,
-    #[error("{}", api::Error::FutureRev.internal_message())]
-    Future,
     #[error("cluster ID mismatch")]
     OtherCluster,
     #[error("{0}")]
@@ -84,11 +80,6 @@ pub(crate) struct CaughtUp {
 impl PeerHttpClient {
     pub(crate) fn new(tls: &Tls, timeout: Duration) -> Self {
         Self { tls: tls.clone(), connections: Connections::new(Some(tls)), timeout }
-    }
-
-    /// A client with the same connections and another timeout.
-    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { timeout, ..self.clone() }
     }
 
     pub(crate) async fn version(&self, url: &str) -> io::Result<VersionResponse> {
@@ -157,14 +148,14 @@ impl PeerHttpClient {
         hedged_request(&member.peer_urls, |url| self.catch_up(url)).await.ok()
     }
 
-    /// The hash of the member at `url` at a revision. The response has a `hash_revision` even if
-    /// the member has sent none.
+    /// The hash of the member at `url` at a revision. Also returns the member's own revision, if it
+    /// has given one.
     pub(crate) async fn hash(
         &self,
         url: &str,
         cluster_id: u64,
         revision: i64,
-    ) -> Result<HashKv, HashError> {
+    ) -> Result<(PeerHash, Option<i64>), HashError> {
         let to_error = |err: &dyn std::fmt::Display| HashError::Failed(err.to_string());
         let cluster_id = HeaderValue::try_from(hex(cluster_id)).map_err(|err| to_error(&err))?;
         // Written as in Go's JSON, where a zero is left out.
@@ -179,23 +170,26 @@ impl PeerHttpClient {
         // request, and the member would hash twice.
         let response = call.with_tls(Some(&self.tls)).send().await.map_err(|err| to_error(&err))?;
         if response.status == 200 {
-            let mut hash = HashKv::from_json(&response.body).map_err(|err| to_error(&err))?;
-            if hash.hash_revision == 0 {
-                hash.hash_revision = hashes::hashed_revision(revision, hash.revision);
-            }
-            return Ok(hash);
+            let HashKv { revision: current, hash, compact_revision, hash_revision } =
+                HashKv::from_json(&response.body).map_err(|err| to_error(&err))?;
+            let revision = match hash_revision {
+                0 => hashes::hashed_revision(revision, current),
+                given => given,
+            };
+            let hash = KvHash { hash, compact_revision, revision };
+            return Ok((PeerHash::Known(hash), Some(current)));
         }
         let text = String::from_utf8_lossy(&response.body);
-        Err(match response.status {
-            400 if text.contains(&mvcc::Error::Compacted.to_string()) => HashError::Compacted,
-            400 if text.contains(&mvcc::Error::Future.to_string()) => HashError::Future,
-            412 if text.contains("cluster ID mismatch") => HashError::OtherCluster,
-            _ => HashError::Failed(format!("unknown error: {text}")),
-        })
+        let names = |error: mvcc::Error| text.contains(&error.to_string());
+        match response.status {
+            400 if names(mvcc::Error::Compacted) => Ok((PeerHash::Compacted, None)),
+            400 if names(mvcc::Error::Future) => Ok((PeerHash::Future, None)),
+            412 if text.contains("cluster ID mismatch") => Err(HashError::OtherCluster),
+            _ => Err(HashError::Failed(format!("unknown error: {text}"))),
+        }
     }
 
-    /// Like [`PeerHttpClient::hash`], with time for a database of this size. Also returns the
-    /// member's revision, if it has given one.
+    /// Like [`PeerHttpClient::hash`], with time for a database of this size.
     pub(crate) async fn hash_to_compare(
         &self,
         url: &str,
@@ -204,15 +198,8 @@ impl PeerHttpClient {
         database_bytes: u64,
     ) -> Result<(PeerHash, Option<i64>), HashError> {
         let hash_duration = Duration::from_secs(database_bytes / HASH_BYTES_PER_SEC_MIN);
-        let client = self.with_timeout(2 * self.timeout + hash_duration);
-        match client.hash(url, cluster_id, revision).await {
-            Ok(HashKv { revision: current, hash, compact_revision, hash_revision: revision }) => {
-                Ok((PeerHash::Known(KvHash { hash, compact_revision, revision }), Some(current)))
-            }
-            Err(HashError::Compacted) => Ok((PeerHash::Compacted, None)),
-            Err(HashError::Future) => Ok((PeerHash::Future, None)),
-            Err(error) => Err(error),
-        }
+        let client = Self { timeout: 2 * self.timeout + hash_duration, ..self.clone() };
+        client.hash(url, cluster_id, revision).await
     }
 
     /// The report of self-healing, which is `None` if the member has none. The result is `None` if
@@ -282,7 +269,7 @@ pub(crate) fn expect_status(response: Answer, status: u16) -> Result<Answer, Pee
     })
 }
 
-fn cluster_id(response: &Answer) -> Result<u64, PeerHttpError> {
+pub(crate) fn cluster_id(response: &Answer) -> Result<u64, PeerHttpError> {
     let text = response.headers.get(CLUSTER_ID_HEADER).and_then(|id| id.to_str().ok());
     let text = text.unwrap_or("no such header");
     u64::from_str_radix(text, 16).map_err(|_| PeerHttpError::ClusterId(text.to_owned()))

@@ -1,8 +1,8 @@
 //! Lets peer tasks send requests to the local member's threads.
 
-mod learners;
 mod leases;
 mod pending;
+mod promotion;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +20,7 @@ use cluster::TimeLimits;
 use metrics::Metrics;
 use parking_lot::Mutex;
 use prost::Message as _;
-use replica::{ConfProposal, Event};
+use replica::Event;
 use rpc::{AccessLog, PEER_REACTOR, RequestIds, State};
 use tokio::sync::Semaphore;
 use transport::Tls;
@@ -189,41 +189,5 @@ impl PeerRequests {
     pub(crate) fn is_ordinary(&self, id: u64) -> bool {
         let since = self.state.active_since.read().get(&id).copied();
         since.is_some() && self.ordinary_peers.lock().get(&id).copied() == since
-    }
-
-    /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in
-    /// etcd.
-    pub(crate) async fn promote(&self, id: u64) -> Result<Arc<cluster::Cluster>, Error> {
-        let result = self.try_to_promote(id).await;
-        match &result {
-            Ok(_) => self.metrics.server_learner_promote_successes.inc(),
-            Err(Error::NotLeader) => {}
-            Err(error) => {
-                let failures = &self.metrics.server_learner_promote_failures;
-                failures.with_label_values(&[error.internal_message()]).inc();
-            }
-        }
-        result
-    }
-
-    async fn try_to_promote(&self, id: u64) -> Result<Arc<cluster::Cluster>, Error> {
-        if !self.state.is_leader() {
-            return Err(Error::NotLeader);
-        }
-        // DIFF(etcd): etcd's leader judges by the members that it has applied, so it may not find a
-        // learner whose addition a follower has acknowledged.
-        self.linearizable_read().await?;
-        rpc::may_promote(&self.state, self.strict_reconfig_check, id)?;
-        self.check_learner_data(id).await?;
-        let (request_id, receiver) = self.pending.lock().add_proposal();
-        let proposal = ConfProposal::promotion(id, request_id);
-        self.consensus
-            .try_send(Event::ProposeConfChange(proposal))
-            .map_err(|_| Error::TooManyRequests)?;
-        match tokio::time::timeout(self.timeout, receiver).await {
-            Ok(Ok(result)) => result.map(|()| self.state.cluster()),
-            Ok(Err(_)) => Err(Error::Stopped),
-            Err(_) => Err(Error::Timeout),
-        }
     }
 }

@@ -75,7 +75,7 @@ impl ClientPorts {
             limit: limit.clone(),
             tls: tls.clone(),
             inboxes: Arc::clone(&shared.inboxes),
-            stopper: stopper.share(),
+            stopper: stopper.clone(),
         };
         let has_metrics = !self.metrics.is_empty();
         let clients = acceptor(self.clients, &limits.clients, &security.clients);

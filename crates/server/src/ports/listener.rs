@@ -85,7 +85,7 @@ impl Drop for Listener {
 }
 
 /// Ends an [`accept_loop`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Stopper(Arc<SelfPipe>);
 
 /// Becomes readable when the loops must stop.
@@ -96,13 +96,9 @@ struct SelfPipe {
 }
 
 impl Stopper {
-    pub(crate) fn new() -> io::Result<Self> {
-        let (reader, writer) = io::pipe()?;
+    pub(crate) fn new() -> Result<Self, LaunchError> {
+        let (reader, writer) = io::pipe().map_err(LaunchError::resources)?;
         Ok(Self(Arc::new(SelfPipe { reader, writer })))
-    }
-
-    pub(crate) fn share(&self) -> Self {
-        Self(Arc::clone(&self.0))
     }
 
     pub(crate) fn stop(&self) {

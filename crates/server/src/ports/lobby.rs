@@ -58,8 +58,8 @@ impl Lobby {
         limit: ConnectionLimit,
         host: Host,
     ) -> Result<Self, LaunchError> {
-        let stopper = Stopper::new().map_err(LaunchError::resources)?;
-        let stopped = stopper.share();
+        let stopper = Stopper::new()?;
+        let stopped = stopper.clone();
         let runtime = new_runtime()?;
         let (arrivals, arrived) = mpsc::unbounded_channel();
         let (departures, departed) = std::sync::mpsc::channel();

@@ -61,37 +61,23 @@ impl PeerPort {
             info!(address = listener.address(), "serving peer traffic");
         }
         let transport = Arc::clone(transport);
-        self.accept(limit, stopper, move |socket, permit, is_secure| {
-            if permit.short_lived.is_some() {
-                transport.serve_once(socket, is_secure, permit);
-            } else if is_secure {
-                transport.serve_secure(socket, permit);
-            } else {
-                transport.serve(socket, permit);
-            }
-        })
-    }
-
-    /// Starts the thread that accepts connections. `serve` gets each, with its permit and whether
-    /// it speaks TLS.
-    pub(crate) fn accept(
-        self,
-        limit: ConnectionLimit,
-        stopper: &Stopper,
-        serve: impl Fn(transport::Socket, PeerPermit, bool) + Send + 'static,
-    ) -> Result<JoinHandle<()>, LaunchError> {
-        let stopper = stopper.share();
+        let serve = move |socket, permit: PeerPermit, is_secure| {
+            let keep_alive = permit.short_lived.is_none();
+            transport.serve_with(socket, is_secure, keep_alive, permit);
+        };
+        let stopper = stopper.clone();
         start_thread(ACCEPTOR, move || self.accept_until_stopped(&limit, &stopper, serve))
     }
 
-    /// Like [`PeerPort::accept`], but only while `work` runs. The port stays bound afterwards.
+    /// Accepts connections on another thread while `work` runs. `serve` gets each, with its permit
+    /// and whether it speaks TLS. The port stays bound afterwards.
     pub(crate) fn accept_while<T>(
         &self,
         limit: &ConnectionLimit,
         serve: impl Fn(transport::Socket, PeerPermit, bool) + Send,
         work: impl FnOnce() -> T,
     ) -> Result<T, LaunchError> {
-        let stopper = Stopper::new().map_err(LaunchError::resources)?;
+        let stopper = Stopper::new()?;
         thread::scope(|scope| {
             let accept = || self.accept_until_stopped(limit, &stopper, serve);
             let acceptor = thread::Builder::new().name(ACCEPTOR.to_owned());

@@ -39,8 +39,8 @@ impl ProbePort {
         let listeners = urls.map(bind).collect::<Result<Vec<_>, _>>()?;
         let mut limit = ConnectionLimits::from_fd_limit(config)?.metrics;
         limit.max = limit.max.min(CONNECTIONS_MAX);
-        let stopper = Stopper::new().map_err(LaunchError::resources)?;
-        let stopped = stopper.share();
+        let stopper = Stopper::new()?;
+        let stopped = stopper.clone();
         let acceptor = start_thread("probe-acceptor", move || {
             accept_loop(&listeners, &limit, &stopped, |socket, permit, ()| {
                 let Socket::Tcp(stream) = socket else { return };

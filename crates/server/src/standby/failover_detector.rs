@@ -37,7 +37,8 @@ pub(crate) struct SharedDetector {
 }
 
 impl SharedDetector {
-    pub(crate) fn new(config: &Config, is_standby: bool, cluster_id: u64) -> Arc<Self> {
+    pub(crate) fn new(config: &Config, cluster_id: u64) -> Arc<Self> {
+        let is_standby = config.extra.standby();
         let files = StandbyFiles(config.files());
         let limits = DetectorLimits::new(config.timeouts());
         let mut failover_detector =

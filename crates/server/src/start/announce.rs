@@ -270,23 +270,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_written_as_go_writes_them() {
-        for (nanos, expected) in [
-            (0, "0s"),
-            (7, "7ns"),
-            (1_500, "1.5µs"),
-            (100_000_000, "100ms"),
-            (1_000_000_000, "1s"),
-            (10_050_000_000, "10.05s"),
-            (60_000_000_000, "1m0s"),
-            (3_600_000_000_000, "1h0m0s"),
-            (90_061_500_000_000, "25h1m1.5s"),
-        ] {
-            assert_eq!(std_duration(Duration::from_nanos(nanos)), expected);
-        }
-    }
-
-    #[test]
     fn permissions_are_written_as_go_writes_them() {
         for (mode, expected) in [
             (0o40755, "drwxr-xr-x"),

@@ -29,7 +29,6 @@ pub(crate) fn load<D: Disk>(
     wal_disk: &D,
     backend_disk: &D,
     config: &Config,
-    v2_deprecation: &str,
     options: &boot::Options,
     peers: PeerAccess<'_>,
     start_mode: &Start,
@@ -45,7 +44,7 @@ pub(crate) fn load<D: Disk>(
     let mut bootstrap = None;
     let (mut opened, state) = lock::wait(&db_path, || {
         let prepared = boot::prepare(&dir, start_mode)?;
-        restart::check_v2_keys(&prepared.v2_keys()?, v2_deprecation)?;
+        restart::check_v2_keys(&prepared.v2_keys()?, &config.extra.v2_deprecation())?;
         if let Some(cluster) = prepared.old_cluster(start_mode)? {
             old_peers::check_restart(&cluster, config, peers)?;
         }

@@ -153,11 +153,10 @@ async fn answer_of(
     client: &PeerHttpClient,
 ) -> Answer {
     // These show the peer that this member runs, even if it is busy when the peer asks in turn.
-    let urls = Vec::from_iter(config.advertise_peer_urls.iter().map(ToString::to_string));
     let headers = [
         ("x-server-from", hex(local_id)),
         ("x-raft-to", hex(peer.id)),
-        ("x-peerurls", urls.join(",")),
+        ("x-peerurls", config.peer_urls().join(",")),
     ];
     let headers = Vec::from_iter(headers.into_iter().filter_map(|(name, value)| {
         Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))

@@ -37,7 +37,7 @@ pub(crate) fn join(
     let urls = remote_peer_urls(&cluster, &config.name);
     let peer_client = || PeerHttpClient::new(tls, config.request_timeout());
     let long_timeout_client =
-        peer_client().with_timeout(config.request_timeout().max(MEMBERS_TIMEOUT_MIN));
+        PeerHttpClient::new(tls, config.request_timeout().max(MEMBERS_TIMEOUT_MIN));
     let existing_cluster = block_on(fetch_cluster(&urls, long_timeout_client, true))
         .map_err(LaunchError::resources)?
         .map_err(|err| LaunchError::ClusterUnreachable(err.to_string()))?;
@@ -73,8 +73,7 @@ pub(crate) fn join(
 
 /// Logs how the running cluster's membership differs from the flags.
 fn log_membership_mismatch(config: &Config, existing_cluster: &Cluster) {
-    let local_urls: Vec<String> =
-        config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let local_urls = config.peer_urls();
     let cluster_urls: Vec<&String> =
         existing_cluster.members().flat_map(|member| &member.peer_urls).collect();
     let has_same_name = |member: &&Member| {

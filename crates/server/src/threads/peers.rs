@@ -29,7 +29,6 @@ use crate::monitors::defrag_slots::DefragCoordinator;
 use crate::monitors::{backup_marker, cluster_version, nospace_cause, peer_releases, redundancy};
 use crate::peers::emptied::EmptiedPeers;
 use crate::peers::origin_check::OriginCheck;
-use crate::peers::promotion::LocalPromoter;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, forwarder, members};
 use crate::ports::connection_limit::FdBudget;
@@ -98,9 +97,8 @@ pub(crate) fn start_forwarder(
 ) -> mpsc::Sender<ForwardedRequest> {
     let (sender, receiver) = mpsc::channel(forwarded_requests_max(shared.resources));
     let requests = Arc::clone(&peers.requests);
-    let local_promoter = LocalPromoter::new(shared, Arc::clone(&requests));
     let inboxes = Arc::clone(&shared.inboxes);
-    let task = forwarder::run(receiver, requests, local_promoter, inboxes, descriptors);
+    let task = forwarder::run(receiver, requests, inboxes, descriptors);
     peers.transport.handle().spawn(task);
     sender
 }
@@ -118,7 +116,7 @@ fn start_transport<D: Disk>(
     let config = transport::Config {
         id: shared.state.member_id,
         cluster_id: shared.state.cluster_id,
-        urls: shared.config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
+        urls: shared.config.peer_urls(),
         version: version.to_string(),
         dial_timeout: shared.config.timeouts().dial(),
         read_timeout: shared.config.raft_read_timeout,

@@ -13,10 +13,9 @@ pub(super) fn from_config(config: &Config, tls: &Tls) -> Result<FirstStart, Laun
     if config.initial_cluster_existing {
         return join::join(config, &initial, tls);
     }
-    let advertised: Vec<String> =
-        config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let advertised = config.peer_urls();
     let names = resolve::look_up(initial.names_to_resolve(&config.name, &advertised));
-    initial.verify_bootstrap(&config.name, &advertised, false, &names)?;
+    initial.verify_bootstrap(&config.name, &advertised, &names)?;
     let cluster = Cluster::bootstrap(&initial, token)?;
     let local = cluster.member_by_name(&config.name).expect("verified above");
     if cluster.members().len() > 1 {

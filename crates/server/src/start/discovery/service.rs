@@ -2,7 +2,6 @@
 //! have done so.
 
 use std::collections::BTreeSet;
-use std::thread;
 use std::time::Duration;
 
 use client::Client;
@@ -33,16 +32,12 @@ pub(super) fn members(
         return Err(LaunchError::Join(text.to_owned()));
     }
     info!("Bootstrapping cluster using v3 discovery.");
-    let urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let local_entry = InitialCluster { members: [(config.name.clone(), urls)].into() };
+    let local_entry =
+        InitialCluster { members: [(config.name.clone(), config.peer_urls())].into() };
     let single_member_cluster = Cluster::bootstrap(&local_entry, &settings.token)?;
     let id = single_member_cluster.member_by_name(&config.name).expect("the only member").id;
     let keys = Keys::new(&settings.token, id);
-    let runtime = new_runtime()?;
-    let work = join(settings, &keys, local_entry.to_string());
-    // The caller's thread may belong to another runtime, within which this one must not block.
-    let result = thread::scope(|scope| scope.spawn(move || runtime.block_on(work)).join());
-    let result = result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    let result = new_runtime()?.block_on(join(settings, &keys, local_entry.to_string()));
     let cluster = result.map_err(|error| {
         log_advice(&error, settings, &keys);
         LaunchError::Join(format!("failed to join discovery cluster ({error})"))

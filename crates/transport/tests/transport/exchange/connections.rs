@@ -237,7 +237,12 @@ async fn a_connection_that_is_served_once_says_so_and_ends() {
     let address = listener.local_addr().expect("an address");
     let mut socket = TcpStream::connect(address).await.expect("a connection");
     let accepted = listener.accept().await.expect("a connection").0;
-    node.transport.serve_once(Socket::Tcp(accepted.into_std().expect("a socket")), false, ());
+    node.transport.serve_with(
+        Socket::Tcp(accepted.into_std().expect("a socket")),
+        false,
+        false,
+        (),
+    );
     socket.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("a request");
     let mut response = String::new();
     in_time("the end of the connection", socket.read_to_string(&mut response))

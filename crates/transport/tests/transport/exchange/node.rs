@@ -203,7 +203,6 @@ impl Node {
         };
         change(&mut config);
         let is_secure = config.tls.is_some();
-        let socket = if is_secure { Socket::Tls } else { Socket::Tcp };
         let metrics = Metrics::new().expect("metrics");
         let transport = Transport::start(
             config,
@@ -221,7 +220,8 @@ impl Node {
                     if is_stopped.load(Ordering::Relaxed) {
                         return;
                     }
-                    transport.serve(socket(stream.expect("a connection")), ());
+                    let socket = Socket::Tcp(stream.expect("a connection"));
+                    transport.serve_with(socket, is_secure, true, ());
                 }
             })
         };
