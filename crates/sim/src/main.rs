@@ -22,8 +22,7 @@ use summary::Summary;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let options = match options::parse(&arguments) {
+    let options = match options::parse(lexopt::Parser::from_env()) {
         Ok(options) => options,
         Err(reason) => {
             eprintln!("{reason}\n{}", options::USAGE);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lexopt::prelude::{Long, ValueExt as _};
 use sim::features::Features;
 use sim::mask::RangeSet;
 use sim::run;
@@ -49,7 +50,7 @@ pub(crate) struct Options {
     pub(crate) run: run::Options,
 }
 
-pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
+pub(crate) fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     let mut options = Options {
         first_seed: 1,
         seeds: 100,
@@ -62,56 +63,44 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
         known_bug: None,
         run: run::Options::default(),
     };
-    let mut args = arguments.iter();
-    while let Some(flag) = args.next() {
-        let mut value = || args.next().ok_or(format!("{flag} needs a value"));
-        match flag.as_str() {
-            "--seed" => {
-                options.first_seed = number(value()?)?;
+    let features = |text: &str| Features::parse(text).ok_or("not a list of features");
+    let list = |text: &str| RangeSet::parse(text).ok_or("not a list of numbers");
+    while let Some(arg) = args.next()? {
+        match arg {
+            Long("seed") => {
+                options.first_seed = args.value()?.parse()?;
                 options.seeds = 1;
                 options.prints_checksums = true;
             }
-            "--seeds" => options.seeds = number(value()?)?,
-            "--first-seed" => options.first_seed = number(value()?)?,
-            "--minutes" => {
-                options.time_limit = Some(Duration::from_secs(number(value()?)? * 60));
+            Long("seeds") => options.seeds = args.value()?.parse()?,
+            Long("first-seed") => options.first_seed = args.value()?.parse()?,
+            Long("minutes") => {
+                options.time_limit = Some(Duration::from_mins(args.value()?.parse()?));
                 options.seeds = u64::MAX / 2;
             }
-            "--threads" => options.threads = number(value()?)?.clamp(1, 64) as usize,
-            "--traces" => options.prints_checksums = true,
-            "--first-failure" => options.stops_at_first_failure = true,
-            "--story" => options.run.keeps_log = true,
-            "--quiet-hour" => options.is_quiet_hour = true,
-            "--long" => options.run.is_long = true,
-            "--features" => options.run.features = Some(features(value()?)?),
-            "--with" => options.run.extra_features = features(value()?)?,
-            "--mistakes" => options.run.has_operator_errors = true,
-            "--restores" => options.run.has_restores = true,
-            "--shrink" => options.should_shrink = true,
-            "--faults" => options.run.mask.faults = Some(list(value()?)?),
-            "--calls" => options.run.mask.calls = Some(list(value()?)?),
-            "--no-rest" => options.run.has_idle_phase = false,
-            "--known-bug" | "--mutant" => {
-                let name = value()?;
-                if !known_bugs::put_back(name) {
-                    return Err("this build has no known bugs to reintroduce".to_owned());
+            Long("threads") => options.threads = args.value()?.parse::<usize>()?.clamp(1, 64),
+            Long("traces") => options.prints_checksums = true,
+            Long("first-failure") => options.stops_at_first_failure = true,
+            Long("story") => options.run.keeps_log = true,
+            Long("quiet-hour") => options.is_quiet_hour = true,
+            Long("long") => options.run.is_long = true,
+            Long("features") => options.run.features = Some(args.value()?.parse_with(features)?),
+            Long("with") => options.run.extra_features = args.value()?.parse_with(features)?,
+            Long("mistakes") => options.run.has_operator_errors = true,
+            Long("restores") => options.run.has_restores = true,
+            Long("shrink") => options.should_shrink = true,
+            Long("faults") => options.run.mask.faults = Some(args.value()?.parse_with(list)?),
+            Long("calls") => options.run.mask.calls = Some(args.value()?.parse_with(list)?),
+            Long("no-rest") => options.run.has_idle_phase = false,
+            Long("known-bug") => {
+                let name = args.value()?.string()?;
+                if !known_bugs::put_back(&name) {
+                    return Err("this build has no known bugs to reintroduce".into());
                 }
-                options.known_bug = Some(name.clone());
+                options.known_bug = Some(name);
             }
-            _ => return Err(format!("unknown option {flag}")),
+            _ => return Err(arg.unexpected()),
         }
     }
     Ok(options)
-}
-
-fn features(text: &str) -> Result<Features, String> {
-    Features::parse(text).ok_or(format!("{text} is not a list of features"))
-}
-
-fn list(text: &str) -> Result<RangeSet, String> {
-    RangeSet::parse(text).ok_or(format!("{text} is not a list of numbers"))
-}
-
-fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("{text} is not a number"))
 }

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use lexopt::prelude::{Long, ValueExt as _};
 use sim::crash::{self, CrashStats, ImageId, Sampling};
 
 const USAGE: &str = "usage: crash [--images N] [--first-seed F] [--threads T] [--image ID]
@@ -28,8 +29,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let options = match parse(&arguments) {
+    let options = match parse(lexopt::Parser::from_env()) {
         Ok(options) => options,
         Err(reason) => {
             eprintln!("{reason}\n{USAGE}");
@@ -47,18 +47,15 @@ fn main() -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn parse(arguments: &[String]) -> Result<Options, String> {
+fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     let mut options = Options { images: 100_000, first_seed: 1, threads: 2, image: None };
-    let mut args = arguments.iter();
-    while let Some(flag) = args.next() {
-        let value = args.next().ok_or(format!("{flag} needs a value"))?;
-        let number = || value.parse().map_err(|_| format!("{value} is not a number"));
-        match flag.as_str() {
-            "--images" => options.images = number()?,
-            "--first-seed" => options.first_seed = number()?,
-            "--threads" => options.threads = number()?.max(1) as usize,
-            "--image" => options.image = Some(value.parse()?),
-            _ => return Err(format!("unknown option {flag}")),
+    while let Some(arg) = args.next()? {
+        match arg {
+            Long("images") => options.images = args.value()?.parse()?,
+            Long("first-seed") => options.first_seed = args.value()?.parse()?,
+            Long("threads") => options.threads = args.value()?.parse::<usize>()?.max(1),
+            Long("image") => options.image = Some(args.value()?.parse()?),
+            _ => return Err(arg.unexpected()),
         }
     }
     Ok(options)
