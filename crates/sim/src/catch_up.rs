@@ -2,9 +2,6 @@
 //!
 //! It runs in a separate simulation, because faults may cause any number of snapshots.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
-
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use prost::Message as _;
@@ -12,10 +9,8 @@ use replica::INFLIGHT_MESSAGES_MAX;
 use replica::admission::WINDOW;
 
 use crate::plan::{MS, Plan, SECOND};
-use crate::process::panic_text;
 use crate::rng::Rng;
 use crate::run::{self, Options, Report};
-use crate::trace::Trace;
 use crate::world::{Action, World};
 
 const KEPT: &str = "WAL kept for a receiver";
@@ -58,23 +53,16 @@ impl Scenario {
     pub fn run(self, seed: u64, options: &Options) -> Report {
         let mut rng = Rng::new(seed);
         let plan = draw_plan(&mut rng);
-        let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
-        trace.log(0, || format!("{self:?} {plan:#?}"));
-        let mut world = World::new(plan, rng, trace);
-        let result = catch_unwind(AssertUnwindSafe(|| self.check(&mut world)));
-        match result.unwrap_or_else(|panic| Err(format!("panic: {}", panic_text(&*panic)))) {
+        run::run_scenario(seed, plan, rng, options, |world| match self.check(world) {
             Ok(event) => world.count_event(event),
             Err(message) => world.observer.violation(format!("{self:?}: {message}")),
-        }
-        run::report(seed, world, 0)
+        })
     }
 
     fn check(self, world: &mut World) -> Result<&'static str, String> {
         world.faults_enabled = false;
         let nodes = world.nodes.len();
-        world.run_until_condition(60 * SECOND, "start", |world| {
-            world.leader().is_some() && world.serving().len() == nodes
-        });
+        world.await_service(60 * SECOND);
         let leader = world.leader().ok_or("there is no leader")?;
         let receiver = (leader + 1) % nodes;
         world.kill(receiver);
@@ -116,18 +104,14 @@ impl Scenario {
 }
 
 fn draw_plan(rng: &mut Rng) -> Plan {
-    let mut plan = Plan::quiet(rng);
-    plan.clients = 0;
-    plan.watchers = 0;
+    let mut plan = Plan::scripted(rng);
     plan.admission_window = WINDOW;
-    plan.max_clock_drift = 0;
     // A transfer takes several seconds.
     plan.net.snapshot_nanos_per_byte = rng.between(150_000, 250_000);
     // So the receiver is stopped before it has fetched the entries after its snapshot.
     plan.net.min_delay = PUT_INTERVAL;
     plan.net.max_delay = PUT_INTERVAL + MS;
     let settings = &mut plan.settings;
-    settings.tick = Duration::from_millis(100);
     settings.election_ticks = 10;
     settings.pre_vote = true;
     settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
@@ -136,8 +120,6 @@ fn draw_plan(rng: &mut Rng) -> Plan {
     settings.segment_bytes = SEGMENT_BYTES;
     settings.keep_files = 3;
     settings.cache_bytes = 5 * VALUE_BYTES;
-    settings.log_bytes = None;
-    settings.quota = None;
     plan
 }
 

@@ -296,7 +296,7 @@ impl World {
             return self.after(20 * MS, Action::Client(client));
         }
         let node = *self.clients.rng.pick(&candidates);
-        let member_id = self.nodes[node].identity.metadata.node_id;
+        let member_id = self.nodes[node].id();
         let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.next_number());
         let min_revision = self.clients.min_revision;
         let incarnation = self.nodes[node].incarnation;

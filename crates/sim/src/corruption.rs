@@ -27,11 +27,8 @@ impl World {
     /// Counts the data lost in a power failure.
     pub fn count_losses(&mut self, losses: Losses) {
         let Losses { changes, torn, reordered, names } = losses;
-        for (name, count) in DATA_LOSS_EVENTS.into_iter().zip([changes, torn, reordered, names]) {
-            if count > 0 {
-                *self.event_counts.entry(name).or_default() += count;
-            }
-        }
+        let counts = [changes, torn, reordered, names];
+        self.event_counts.extend(DATA_LOSS_EVENTS.into_iter().zip(counts));
     }
 
     /// Kills a member and flips a bit on its disk. Does so only if a majority of the voters keeps
@@ -116,7 +113,7 @@ impl World {
 
     /// Takes the next step of a replacement; `None` if there is more to do.
     fn step_replacement(&mut self, node: usize) -> Option<()> {
-        let id = self.nodes[node].identity.metadata.node_id;
+        let id = self.nodes[node].id();
         let leader = self.leader()?;
         let process = self.nodes[leader].process.as_deref()?;
         let cluster = process.applier.cluster();

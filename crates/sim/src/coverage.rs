@@ -1,9 +1,8 @@
 //! Lists the events that must occur at least once across many seeds: a fault that is never injected
 //! tests nothing.
 
-use std::collections::BTreeMap;
-
 use crate::corruption::{DATA_LOSS_EVENTS, MEMBER_REPLACED_EVENT};
+use crate::counts::Counts;
 use crate::features::Features;
 use crate::nemesis::KINDS;
 use crate::run::Options;
@@ -63,10 +62,7 @@ const NON_FAULT_EVENTS: [&str; 35] = [
 
 /// The names of all events that have never happened. Short runs must show those of all features.
 #[must_use]
-pub fn missing_events(
-    counts: &BTreeMap<&'static str, u64>,
-    options: &Options,
-) -> Vec<&'static str> {
+pub fn missing_events(counts: &Counts, options: &Options) -> Vec<&'static str> {
     let kinds = KINDS.iter().map(|(_, name)| *name);
     let all: Vec<_> = match options {
         Options { has_restores: true, .. } => crate::restores::EVENTS.into(),
@@ -89,7 +85,7 @@ pub fn missing_events(
         ]
         .concat(),
     };
-    all.into_iter().filter(|name| counts.get(name).is_none_or(|count| *count == 0)).collect()
+    all.into_iter().filter(|name| counts.get(name) == 0).collect()
 }
 
 /// An upper bound on how often runs may hit a known limitation or need an exemption.
@@ -117,17 +113,16 @@ pub fn is_healing_limitation(name: &str) -> bool {
 /// The limitations and exemptions that exceeded their upper bounds for this number of runs, each
 /// with its bound.
 #[must_use]
-pub fn exceeded_caps(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
+pub fn exceeded_caps(counts: &Counts, runs: u64) -> Vec<(&'static str, u64)> {
     let allowed =
         frequency_caps().map(|FrequencyCap { name, eligible_runs_counter, per_thousand }| {
-            let runs = eligible_runs_counter
-                .and_then(|eligible_runs_counter| counts.get(eligible_runs_counter))
-                .unwrap_or(&runs);
+            let eligible_runs = eligible_runs_counter.map(|counter| counts.get(counter));
+            let runs = eligible_runs.filter(|runs| *runs > 0).unwrap_or(runs);
             let expected = per_thousand * runs / 1000;
             // Allow for the variance of small samples.
             (name, expected + 3 * expected.isqrt() + 2)
         });
-    allowed.filter(|(name, max)| counts.get(name).is_some_and(|count| count > max)).collect()
+    allowed.filter(|(name, max)| counts.get(name) > *max).collect()
 }
 
 #[cfg(test)]
@@ -137,21 +132,23 @@ mod tests {
     #[test]
     fn an_exceeded_frequency_cap_is_reported() {
         for FrequencyCap { name, per_thousand, .. } in frequency_caps() {
-            let exceeded = |count| exceeded_caps(&[(name, count)].into(), 100_000);
-            assert!(exceeded(100 * per_thousand).is_empty());
-            assert_eq!(exceeded(200 * per_thousand).first().map(|(name, _)| *name), Some(name));
+            let mut counts = Counts::default();
+            counts.extend([(name, 100 * per_thousand)]);
+            assert!(exceeded_caps(&counts, 100_000).is_empty());
+            counts.extend([(name, 100 * per_thousand)]);
+            assert_eq!(exceeded_caps(&counts, 100_000).first().map(|(name, _)| *name), Some(name));
         }
     }
 
     #[test]
     fn coverage_reports_events_that_never_happened() {
-        let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
+        let mut counts = Counts::default();
         let options = Options { is_long: true, ..Options::default() };
         let all = missing_events(&counts, &options);
         assert!(all.len() > KINDS.len());
-        counts.extend(all.iter().map(|name| (*name, 1)));
-        assert!(missing_events(&counts, &options).is_empty());
-        counts.insert("torn write", 0);
+        counts.extend(all.iter().map(|name| (*name, u64::from(*name != "torn write"))));
         assert_eq!(missing_events(&counts, &options), ["torn write"]);
+        counts.add("torn write");
+        assert!(missing_events(&counts, &options).is_empty());
     }
 }

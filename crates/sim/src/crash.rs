@@ -23,6 +23,7 @@ use self::check::{ExpectedState, LeaderLog};
 use self::harness::{Acked, Harness, Incarnation, TARGET};
 use self::image::SurvivingWrites;
 use self::workload::{Target, WORKLOADS, Workload, settings};
+use crate::process::panic_text;
 use crate::rng::Rng;
 
 /// One image in this many gets a second power failure after the member has recovered.
@@ -187,7 +188,7 @@ impl Case {
         let recording = match catch_unwind(AssertUnwindSafe(|| self.record_run())) {
             Ok(recording) => recording,
             Err(panic) => {
-                run.stats.failed.push((self.id(Vec::new()), panic_message(&*panic)));
+                run.stats.failed.push((self.id(Vec::new()), panic_text(&*panic)));
                 return run.stats;
             }
         };
@@ -297,7 +298,7 @@ fn check_image(
             Ok(harness)
         }
     }));
-    result.unwrap_or_else(|panic| Err(format!("it panics: {}", panic_message(&*panic))))
+    result.unwrap_or_else(|panic| Err(format!("it panics: {}", panic_text(&*panic))))
 }
 
 /// Lets the power fail once more, keeping only what was fsynced, and checks the result.
@@ -397,9 +398,4 @@ pub fn replay(id: &ImageId) -> Result<(String, Result<(), String>), String> {
         }
     }
     Ok((description, outcome))
-}
-
-fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
 }

@@ -105,7 +105,7 @@ impl World {
         for healthy in (0..count).filter(|node| ![unfit, leader].contains(node)) {
             self.net.set_throttle(healthy, leader, FAR);
         }
-        let unfit_id = self.nodes[unfit].identity.metadata.node_id;
+        let unfit_id = self.nodes[unfit].id();
         // A priority does not count after a transfer, unless its member seems to restart.
         self.send_event(leader, Event::Unreachable(unfit_id));
 

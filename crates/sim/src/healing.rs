@@ -29,7 +29,7 @@ pub(crate) use self::faults::has_corrupt_record;
 pub(crate) use self::limits::FREQUENCY_CAPS;
 use self::peer_queries::QueryRound;
 use crate::plan::MS;
-use crate::process::{Exit, Process};
+use crate::process::{Exit, Process, files_on};
 use crate::world::{Action, Node, World};
 
 /// The interval between two self-healing steps of a node.
@@ -107,7 +107,7 @@ pub(crate) fn url(node: usize) -> String {
 
 impl Node {
     pub(crate) fn files(&self) -> DataDir<MemDisk> {
-        DataDir::new(self.disk.clone(), "/data".as_ref(), None)
+        files_on(self.disk.clone())
     }
 
     pub(crate) fn monitor(&self) -> Option<(&Monitor<MemDisk>, &Process)> {

@@ -6,7 +6,6 @@
 //! indefinitely.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -19,10 +18,9 @@ use replica::{Event, INFLIGHT_MESSAGES_MAX};
 
 use crate::features::Feature;
 use crate::plan::{Latency, MS, Plan, SECOND};
-use crate::process::{Process, panic_text};
+use crate::process::Process;
 use crate::rng::Rng;
 use crate::run::{self, Options, Report};
-use crate::trace::Trace;
 use crate::world::World;
 
 const PERIODIC_ON_TIME: &str = "periodic compaction on time";
@@ -89,28 +87,18 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
         scenario.term_duration = rng.between(LEASE_TERM_MIN, 30 * SECOND);
         scenario.put_interval = SECOND;
     }
-    let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
-    trace.log(0, || format!("{scenario:?} {plan:#?}"));
-    let mut world = World::new(plan, rng, trace);
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| scenario.run(&mut world))) {
-        world.observer.violation(format!("panic: {}", panic_text(&*panic)));
-    }
-    run::report(seed, world, 0)
+    run::run_scenario(seed, plan, rng, options, |world| scenario.run(world))
 }
 
 fn draw_plan(rng: &mut Rng) -> Plan {
-    let mut plan = Plan::quiet(rng);
-    plan.clients = 0;
-    plan.watchers = 0;
+    let mut plan = Plan::scripted(rng);
     plan.admission_window = WINDOW;
-    plan.max_clock_drift = 0;
     plan.latency = Some(Latency {
         round_trip: MS,
         sync: rng.between(20 * MS, 150 * MS),
         accepts_batches: true,
     });
     let settings = &mut plan.settings;
-    settings.tick = Duration::from_millis(100);
     settings.election_ticks = 6;
     settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
     settings.lease_checkpoint = true;
@@ -118,22 +106,19 @@ fn draw_plan(rng: &mut Rng) -> Plan {
     settings.snapshot_count = *rng.pick(&[2, 20]);
     settings.catchup_entries = 100;
     settings.segment_bytes = 2 << 10;
-    settings.log_bytes = None;
-    settings.quota = None;
     plan
 }
 
 impl Scenario {
     fn run(&mut self, world: &mut World) {
+        world.trace.log(0, || format!("{self:?}"));
         let nodes = world.nodes.len();
         for node in 0..nodes {
             let settings =
                 apply::Settings { auto_compaction: Some(self.mode), ..apply::Settings::default() };
             world.set_space(node, settings, false);
         }
-        world.run_until_condition(60 * SECOND, "start", |world| {
-            world.leader().is_some() && world.serving().len() == nodes
-        });
+        world.await_service(60 * SECOND);
         world.latency = world.plan.latency;
         for lease in [LONG_LEASE, SHORT_LEASE] {
             request(world, 0, OpRef::LeaseGrant(&lease.encode_to_vec()));
@@ -146,7 +131,7 @@ impl Scenario {
             if world.now >= transfer_at
                 && let Some(leader) = world.leader()
             {
-                let next = world.nodes[(leader + 1) % nodes].identity.metadata.node_id;
+                let next = world.nodes[(leader + 1) % nodes].id();
                 world.send_event(leader, Event::TransferLeader(next));
                 transfer_at = world.now + self.term_duration;
                 transfers += 1;

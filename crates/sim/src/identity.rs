@@ -24,7 +24,7 @@ impl World {
     /// Whether all other members have stored that the member of a node has run. Each of them is a
     /// witness then.
     pub(crate) fn is_known_to_all(&self, node: usize) -> bool {
-        let id = self.nodes[node].identity.metadata.node_id;
+        let id = self.nodes[node].id();
         let mut others = self.members().into_iter().filter(|other| *other != node).peekable();
         let is_witness = |other: usize| {
             let host = &self.nodes[other];
@@ -53,7 +53,7 @@ impl World {
     /// Ends a process that has met a witness. Without self-healing, the operator follows its
     /// advice, and replaces the member.
     pub(crate) fn handle_lost_identity(&mut self, node: usize) {
-        let id = self.nodes[node].identity.metadata.node_id;
+        let id = self.nodes[node].id();
         // A run with operator errors is judged by its outcome, since volumes come and go.
         if !self.observer.members_without_wal.contains(&id) && !self.has_operator_errors() {
             self.observer.violation(format!("m{node} is stopped, although it has lost nothing"));
@@ -69,7 +69,7 @@ impl World {
 
     /// Lets a process that has started, and those that list it as a member, connect to each other.
     pub(crate) fn connect_peers(&mut self, node: usize) {
-        let id = self.nodes[node].identity.metadata.node_id;
+        let id = self.nodes[node].id();
         for other in self.reachable(node) {
             let Some(process) = &self.nodes[other].process else { continue };
             let is_peer = other != node && self.cluster_of(other) == self.cluster_of(node);

@@ -1,17 +1,12 @@
 //! A scenario in which no leader lasts as long as a TTL. A lease without keep-alives must still
 //! expire, and one that is renewed at random times must never expire early.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Duration;
-
 use replica::admission::WINDOW;
 use replica::{Event, INFLIGHT_MESSAGES_MAX};
 
 use crate::plan::{MS, Plan, SECOND};
-use crate::process::panic_text;
 use crate::rng::Rng;
 use crate::run::{self, Options, Report};
-use crate::trace::Trace;
 use crate::world::{Action, World};
 
 /// The event that must occur at least once across many seeds.
@@ -37,32 +32,21 @@ pub(crate) fn has_scenario(seed: u64) -> bool {
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
     let plan = draw_plan(&mut rng);
-    let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
-    trace.log(0, || format!("{plan:#?}"));
-    let mut world = World::new(plan, rng, trace);
-    let result = catch_unwind(AssertUnwindSafe(|| check(&mut world)));
-    match result.unwrap_or_else(|panic| Err(format!("panic: {}", panic_text(&*panic)))) {
+    run::run_scenario(seed, plan, rng, options, |world| match check(world) {
         Ok(()) => world.count_event(EVENT),
         Err(message) => world.observer.violation(format!("while leaders change: {message}")),
-    }
-    run::report(seed, world, 0)
+    })
 }
 
 fn draw_plan(rng: &mut Rng) -> Plan {
-    let mut plan = Plan::quiet(rng);
+    let mut plan = Plan::scripted(rng);
     plan.members = *rng.pick(&[3, 5]);
-    plan.clients = 0;
-    plan.watchers = 0;
     plan.admission_window = WINDOW;
-    plan.max_clock_drift = 0;
     let settings = &mut plan.settings;
-    settings.tick = Duration::from_millis(100);
     settings.election_ticks = 10;
     settings.pre_vote = true;
     settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
     settings.lease_checkpoint = false;
-    settings.log_bytes = None;
-    settings.quota = None;
     plan
 }
 
@@ -102,9 +86,7 @@ fn check(world: &mut World) -> Result<(), String> {
 
 /// Waits until all members serve, and returns their leader.
 fn wait_for_all(world: &mut World) -> Result<usize, String> {
-    world.run_until_condition(world.now + STEP_TIMEOUT, "serve", |world| {
-        world.leader().is_some() && world.serving().len() == world.nodes.len()
-    });
+    world.await_service(world.now + STEP_TIMEOUT);
     world.leader().ok_or_else(|| "there is no leader".to_owned())
 }
 
@@ -114,7 +96,7 @@ fn replace_leader(world: &mut World, crash_rate: u64) -> Result<(), String> {
     if world.rng.chance(crash_rate) {
         world.crash(leader);
     } else {
-        let next = world.nodes[(leader + 1) % world.nodes.len()].identity.metadata.node_id;
+        let next = world.nodes[(leader + 1) % world.nodes.len()].id();
         world.send_event(leader, Event::TransferLeader(next));
     }
     let end = world.now + STEP_TIMEOUT;

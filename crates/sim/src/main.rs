@@ -160,7 +160,8 @@ fn print_report(options: &Options, report: &Report) {
     if !report.violations.is_empty() {
         println!("{}", repro_command(options, seed, &options.run));
     }
-    for limit in report.counts.keys().filter(|name| coverage::is_healing_limitation(name)) {
+    for (limit, _) in report.counts.iter().filter(|(name, _)| coverage::is_healing_limitation(name))
+    {
         println!("{limit} (seed {seed}, {})", report.features);
     }
     if options.prints_checksums {

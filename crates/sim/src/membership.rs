@@ -192,7 +192,7 @@ impl World {
                     && self.net.is_open(node, *other)
                     && self.net.is_open(*other, node)
             })
-            .map(|other| self.nodes[other].identity.metadata.node_id)
+            .map(|other| self.nodes[other].id())
             .collect();
         let Some(process) = &mut self.nodes[node].process else { return false };
         let connected =
@@ -229,7 +229,7 @@ impl World {
     }
 
     pub(crate) fn change_id(&mut self, node: usize) -> u64 {
-        let member_id = self.nodes[node].identity.metadata.node_id;
+        let member_id = self.nodes[node].id();
         // The reactor number differs from those in the IDs of client requests.
         request_id::new(member_id, OPERATOR_REACTOR, self.rng.below(1 << 40))
     }
@@ -246,7 +246,7 @@ impl World {
         let Some(applier) = applier else { return Vec::new() };
         self.cluster_nodes()
             .filter(|node| {
-                let id = self.nodes[*node].identity.metadata.node_id;
+                let id = self.nodes[*node].id();
                 applier.cluster().member(id).is_some()
             })
             .collect()
@@ -265,7 +265,7 @@ impl World {
     /// Whether the receiver of a message knows that its sender was removed from the cluster.
     #[must_use]
     pub fn knows_removed(&self, receiver: usize, sender: usize) -> bool {
-        let id = self.nodes[sender].identity.metadata.node_id;
+        let id = self.nodes[sender].id();
         let process = self.nodes[receiver].process.as_ref();
         process.is_some_and(|process| process.applier.cluster().is_removed(id))
             && self.cluster_of(receiver) == self.cluster_of(sender)

@@ -189,18 +189,8 @@ impl World {
 
     /// Draws a fault and injects it. Returns whether there was anything to disrupt.
     fn draw_fault(&mut self) -> bool {
-        let weights = &self.plan.weights.kinds;
-        let total: u64 = weights.iter().sum();
-        if total == 0 {
-            return false;
-        }
-        let mut remaining_weight = self.rng.below(total);
-        let selected = weights.iter().position(|weight| {
-            let selected = remaining_weight < *weight;
-            remaining_weight = remaining_weight.saturating_sub(*weight);
-            selected
-        });
-        let (fault, name) = KINDS[selected.unwrap_or(0)];
+        let Some(kind) = self.rng.pick_weighted(&self.plan.weights.kinds) else { return false };
+        let (fault, name) = KINDS[kind];
         let node = self.rng.below(self.nodes.len() as u64) as usize;
         self.select_cluster_of(node);
         let node = match self.rng.below(10) {
@@ -215,7 +205,7 @@ impl World {
             self.count_event(name);
             let number = self.faults_drawn - 1;
             self.trace.log(self.now, || format!("fault {number}: {name} (m{node})"));
-            self.trace.add(self.now, &[trace::FAULT, selected.unwrap_or(0) as u64, node as u64]);
+            self.trace.add(self.now, &[trace::FAULT, kind as u64, node as u64]);
         }
         is_injected
     }
@@ -321,18 +311,11 @@ impl World {
             }
             Fault::Transfer => {
                 let Some(leader) = self.leader() else { return false };
-                let target = self.nodes[node].identity.metadata.node_id;
-                if let Some(process) = &mut self.nodes[leader].process {
-                    process.send(Event::TransferLeader(target));
-                }
-                self.schedule(leader);
+                self.send_event(leader, Event::TransferLeader(self.nodes[node].id()));
             }
             Fault::Stop if is_running => {
                 let incarnation = self.nodes[node].incarnation;
-                if let Some(process) = &mut self.nodes[node].process {
-                    process.send(Event::Stop);
-                }
-                self.schedule(node);
+                self.send_event(node, Event::Stop);
                 self.after(500 * MS, Action::EndFault(FaultEnd::Stopped { node, incarnation }));
             }
             Fault::Defragment if is_running => {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use raft::{Message, MessageType};
 use replica::ProbeOutcome;
 
+use crate::counts::Counts;
 use crate::plan::{NetworkConfig, SECOND};
 use crate::rng::Rng;
 
@@ -129,18 +130,8 @@ pub struct Network {
     pub quality: NetworkConfig,
     links: BTreeMap<(usize, usize), Link>,
     recorded: VecDeque<RecordedMessage>,
-    /// Messages lost.
-    pub lost: u64,
-    /// Messages that arrive twice.
-    pub duplicated: u64,
-    /// Messages lost to a partition.
-    pub blocked: u64,
-    /// Messages lost in a black hole.
-    pub too_large: u64,
-    /// Messages rejected because too many were in flight.
-    pub rejected: u64,
-    /// Databases whose transfer was slow.
-    pub slow_snapshot_transfers: u64,
+    /// How often each fault has hit a message or a database.
+    pub counts: Counts,
     rng: Rng,
 }
 
@@ -152,12 +143,7 @@ impl Network {
             quality,
             links: BTreeMap::new(),
             recorded: VecDeque::new(),
-            lost: 0,
-            duplicated: 0,
-            blocked: 0,
-            too_large: 0,
-            rejected: 0,
-            slow_snapshot_transfers: 0,
+            counts: Counts::default(),
             rng,
         }
     }
@@ -275,15 +261,15 @@ impl Network {
         let limit = self.quality.queue;
         let link = self.links.entry((from, to)).or_default();
         if link.loses_all() {
-            self.blocked += 1;
+            self.counts.add("blocked message");
             return Sent::Lost;
         }
         if link.is_too_large(|| message.encoded_len()) {
-            self.too_large += 1;
+            self.counts.add("message too large");
             return Sent::Lost;
         }
         if link.in_flight >= limit || link.transmitted_at(now, message) > now + WRITE_TIMEOUT {
-            self.rejected += 1;
+            self.counts.add("full send queue");
             return Sent::Full;
         }
         if link.is_clogged {
@@ -292,13 +278,13 @@ impl Network {
             return Sent::Queued;
         }
         if self.rng.chance(self.quality.loss) {
-            self.lost += 1;
+            self.counts.add("lost message");
             return Sent::Lost;
         }
         let first = self.arrival(from, to, now, message);
         let mut second = None;
         if self.rng.chance(self.quality.duplication) && !no_duplicates {
-            self.duplicated += 1;
+            self.counts.add("duplicated message");
             second = Some(self.arrival(from, to, now, message));
         }
         Sent::Arrives { at: first, duplicate_at: second }
@@ -352,7 +338,9 @@ impl Network {
             return None;
         }
         let time = self.delay() + self.quality.snapshot_nanos_per_byte * bytes as u64;
-        self.slow_snapshot_transfers += u64::from(time > SLOW_STREAM);
+        if time > SLOW_STREAM {
+            self.counts.add("slow snapshot");
+        }
         Some(time)
     }
 

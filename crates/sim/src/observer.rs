@@ -17,6 +17,7 @@ use prost::Message;
 use raft::{Entry, EntryType, MessageType};
 
 use crate::check::rbac::RbacModel;
+use crate::counts::Counts;
 use crate::healing::has_corrupt_record;
 use crate::request_id::{self, CLIENT_REACTOR};
 
@@ -100,40 +101,20 @@ pub struct Observer {
     pub revoked: BTreeMap<i64, Revocation>,
     /// Users and roles after each entry that has changed them; empty in a run without users.
     pub users: BTreeMap<u64, Arc<RbacModel>>,
-    /// How many requests were rightly rejected because the user lacks the permission.
-    pub permission_denials: u64,
     /// Whether states are compared at every entry.
     pub checks_every_entry: bool,
     /// Whether members may disagree, because an operator breaks the assumptions of Raft. Then
     /// nothing is compared.
     pub checks_disabled: bool,
-    /// How often an alarm was raised.
-    pub alarms: u64,
-    /// How often members have made each kind of decision about their space.
-    pub space_events: BTreeMap<&'static str, u64>,
+    /// How often members have done what only the summary needs to know.
+    pub counts: Counts,
     /// How many snapshots were installed.
     pub snapshot_installs: u64,
-    /// How many snapshots were sent with a database that is ahead of their index.
-    pub stale_snapshot_labels: u64,
-    /// How often a leader whose disk had stalled transferred leadership.
-    pub stalled_leader_transfers: u64,
-    /// How often a slow leader did.
-    pub slow_leader_transfers: u64,
     /// How often a leader transferred leadership to a member with a higher priority.
     pub priority_transfers: u64,
-    /// How many proposals were reported as lost.
-    pub lost: u64,
-    /// How many replies were finished after apply had gone on.
-    pub deferred_scans: u64,
-    /// How many processes have started from the index cache.
-    pub index_cache_starts: u64,
     /// The revisions that a member has deleted in steps, and whether later ones were written
     /// meanwhile.
     pub stepped_deletions: BTreeMap<i64, bool>,
-    /// How often a leader has read entries from its WAL for a follower.
-    pub wal_reads: u64,
-    /// Pauses of an append stream during which further appends have waited in it.
-    pub held_back_leaders: u64,
     /// The IDs of the clients' requests among the recorded entries.
     committed_request_ids: BTreeSet<u64>,
     /// The index of the last committed entry that may change users or roles.
@@ -268,7 +249,7 @@ impl Observer {
 
     /// Checks that proposals which a member reports as lost are not committed.
     pub fn on_lost(&mut self, ids: &[u64]) {
-        self.lost += ids.len() as u64;
+        self.counts.extend([("lost proposal", ids.len() as u64)]);
         if let Some(id) = ids.iter().find(|id| self.committed_request_ids.contains(id)) {
             self.violation(format!("request {id:x} is committed, but was reported as lost"));
         }
@@ -283,17 +264,13 @@ impl Observer {
     /// Counts a leadership transfer by the reason that the leader logged. Members log nothing else
     /// here.
     pub fn on_transfer(&mut self, line: &str) {
-        self.stalled_leader_transfers += u64::from(line.contains("has stalled"));
-        self.slow_leader_transfers += u64::from(line.contains("slow leader"));
         self.priority_transfers += u64::from(line.contains("leader priority"));
-        if line.contains("short of disk space") {
-            *self.space_events.entry("leader short of space").or_default() += 1;
-        }
-    }
-
-    /// Records that a member is told to install a snapshot.
-    pub fn on_install(&mut self) {
-        self.snapshot_installs += 1;
+        let reasons = [
+            ("stalled leader", "has stalled"),
+            ("slow leader", "slow leader"),
+            ("leader short of space", "short of disk space"),
+        ];
+        self.counts.extend(reasons.map(|(name, text)| (name, u64::from(line.contains(text)))));
     }
 
     /// Records that a member has installed a snapshot.
@@ -462,7 +439,9 @@ impl Observer {
             (Err(expected), Err(actual)) => expected == actual,
             (Err(_), Ok(())) => false,
         };
-        self.permission_denials += u64::from(is_correct && expected.is_err());
+        if is_correct && expected.is_err() {
+            self.counts.add("permission denied");
+        }
         if !is_correct {
             let request = entry.map(|entry| {
                 let request =
@@ -558,7 +537,9 @@ impl Observer {
         if let Some(OpRef::Alarm(message)) = request.op
             && let Ok(alarm) = api::etcdserverpb::AlarmRequest::decode(message)
         {
-            self.alarms += u64::from(alarm.action == AlarmAction::Activate as i32);
+            if alarm.action() == AlarmAction::Activate {
+                self.counts.add("alarm raised");
+            }
             if alarm.alarm() == api::etcdserverpb::AlarmType::Corrupt {
                 match alarm.action() {
                     AlarmAction::Activate => self.corrupt_alarm_members.insert(alarm.member_id),

@@ -89,26 +89,20 @@ impl Plan {
     /// Draws a run whose only faults and requests are those of its schedule.
     #[must_use]
     pub fn with_operator_errors(rng: &mut Rng) -> Self {
-        let mut plan = Self::quiet(rng);
+        let mut plan = Self::scripted(rng);
         plan.members = *rng.pick(&[3, 3, 3, 3, 3, 5]);
-        plan.clients = 0;
-        plan.watchers = 0;
-        plan.max_clock_drift = 0;
         plan.weights.interval = 3600 * SECOND;
         // A leader and a follower whose Raft log was rolled back exchange appends and rejections as
         // fast as the network allows.
         plan.net.min_delay = 4 * MS;
         plan.net.max_delay = *rng.pick(&[6 * MS, 20 * MS]);
         plan.net.queue = 8;
-        plan.settings.tick = std::time::Duration::from_millis(100);
         plan.settings.election_ticks = 5;
         plan.settings.pre_vote = true;
         plan.settings.segment_bytes = 16 << 10;
         plan.settings.batch_interval = std::time::Duration::from_millis(100);
         plan.settings.batch_limit = 10_000;
         plan.settings.compaction_batch_limit = 1000;
-        plan.settings.quota = None;
-        plan.settings.log_bytes = None;
         plan.schedule = Some(Schedule::draw(rng, plan.members));
         plan
     }
@@ -133,7 +127,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let runner = SeedRunner { seed, plan, rng, options, failed_reruns: RefCell::default() };
     let (mut report, healing_outcome) = runner.run_once(true, 0);
     for scenario in runner.plan.schedule.iter().flat_map(|schedule| &schedule.scenarios) {
-        *report.counts.entry(scenario).or_default() += 1;
+        report.counts.add(scenario);
     }
     if !report.violations.is_empty() {
         return report;
@@ -141,17 +135,17 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let (control_report, control) = runner.run_once(false, 0);
     report.append(control_report);
     if !control.regressions_from(&healing_outcome).is_empty() {
-        report.counts.insert("better than the control run", 1);
+        report.counts.mark("better than the control run");
     }
     if !control.evidence.violations().is_empty() {
-        report.counts.insert(CONTROL_VIOLATES_SAFETY, 1);
+        report.counts.mark(CONTROL_VIOLATES_SAFETY);
     }
     for (regression, detail) in healing_outcome.regressions_from(&control) {
         let limitation = healing_outcome.known_limitation(regression, &control);
         let flakiness =
             || runner.check_flakiness(regression, &healing_outcome, &control, limitation.is_none());
         match healing_outcome.exemption(regression, &control).or_else(flakiness).or(limitation) {
-            Some(exemption) => drop(report.counts.insert(exemption.name(), 1)),
+            Some(exemption) => report.counts.mark(exemption.name()),
             None => report.violations.push(format!("{regression}, but not in the twin: {detail}")),
         }
     }
@@ -168,7 +162,7 @@ impl SeedRunner<'_> {
     /// Runs the schedule. `timing_seed` seeds everything that the schedule leaves open, such as
     /// delays and the winners of elections.
     fn run_once(&self, heals: bool, timing_seed: u64) -> (Report, Outcome) {
-        let mut trace = if self.options.keeps_log { Trace::with_log() } else { Trace::default() };
+        let mut trace = Trace::new(self.options.keeps_log);
         trace.log(0, || {
             format!("--- self-healing: {heals}; luck {timing_seed}; {:?}", self.plan.settings)
         });
@@ -191,9 +185,7 @@ impl SeedRunner<'_> {
             world.observer.violations.extend(outcome.evidence.violations());
         }
         world.trace.log(world.now, || format!("{outcome:?}"));
-        let mut report = run::report(self.seed, world, 0);
-        report.counts.retain(|_, count| *count > 0);
-        (report, outcome)
+        (run::report(self.seed, world), outcome)
     }
 
     fn rerun(&self, heals: bool, timing_seed: u64) -> Outcome {

@@ -383,6 +383,18 @@ impl Plan {
         kinds.any(|((kind, _), weight)| *kind == fault && *weight > 0)
     }
 
+    /// A quiet plan with exact clocks and the default tick, whose requests a scenario sends itself.
+    pub(crate) fn scripted(rng: &mut Rng) -> Self {
+        let mut plan = Self::quiet(rng);
+        plan.clients = 0;
+        plan.watchers = 0;
+        plan.max_clock_drift = 0;
+        plan.settings.tick = Duration::from_millis(100);
+        plan.settings.log_bytes = None;
+        plan.settings.quota = None;
+        plan
+    }
+
     /// A plan in which three members have nothing to do for an hour.
     #[must_use]
     pub fn quiet(rng: &mut Rng) -> Self {

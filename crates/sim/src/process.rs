@@ -29,6 +29,7 @@ use replica::lazy::{ApplyNotifications, DeferredCommit};
 use replica::{DiskInput, DiskWriter, Event, LeaseResponse, Replica};
 
 use self::append_streams::AppendStream;
+pub(crate) use self::boot::files_on;
 pub use self::boot::{Identity, Settings};
 use self::space::{BlockedWrite, DiskGuard, GuardedDisk};
 use crate::observer::Observer;
@@ -287,7 +288,7 @@ impl Process {
             Stage::Apply => self.run_apply(batch, now, out, observer),
             Stage::Scans => {
                 let Some(unfinished) = self.deferred_scans.pop_front() else { return Ok(()) };
-                observer.deferred_scans += 1;
+                observer.counts.add("deferred scan");
                 out.push(Output::Reply(unfinished.finish(&|| false)));
                 Ok(())
             }

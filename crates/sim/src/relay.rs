@@ -147,14 +147,8 @@ impl World {
         let Some(leader) = self.node_of(node, attempt.leader) else { return };
         if let Some(delay) = self.net.call(node, leader) {
             let request = Box::new(Step::Request(origin, attempt.requests));
-            self.after(
-                delay,
-                Action::Relay {
-                    node: leader,
-                    incarnation: self.nodes[leader].incarnation,
-                    step: request,
-                },
-            );
+            let incarnation = self.nodes[leader].incarnation;
+            self.after(delay, Action::Relay { node: leader, incarnation, step: request });
         }
     }
 

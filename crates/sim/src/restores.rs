@@ -12,7 +12,7 @@ mod operator;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{Cluster, InitialCluster};
+use cluster::Cluster;
 
 use self::machine::Machine;
 use self::network::Packet;
@@ -21,6 +21,7 @@ use crate::process::Settings;
 use crate::rng::Rng;
 use crate::run::{Options, Report};
 use crate::trace::Trace;
+use crate::world::{bootstrap_cluster, name_of};
 
 /// The events that must occur at least once across many runs.
 pub(crate) const EVENTS: [&str; 12] = [
@@ -143,7 +144,7 @@ impl Site {
             addresses: (0..size).map(|index| (id_of(index), index)).collect(),
             latency: Duration::from_millis(*rng.pick(&[1, 30, 200])),
             lineage: Lineage { machines: (0..size).collect(), ..Lineage::default() },
-            trace: if options.keeps_log { Trace::with_log() } else { Trace::default() },
+            trace: Trace::new(options.keeps_log),
             rng,
             now: Duration::ZERO,
             settings,
@@ -163,7 +164,7 @@ impl Site {
     }
 
     fn count(&mut self, event: &'static str) {
-        *self.report.counts.entry(event).or_default() += 1;
+        self.report.counts.add(event);
         self.log(|| event.to_owned());
     }
 
@@ -186,18 +187,7 @@ impl Site {
     }
 }
 
-fn name_of(index: usize) -> String {
-    format!("m{index}")
-}
-
-fn peer_url(index: usize) -> String {
-    format!("http://m{index}:2380")
-}
-
 /// The cluster whose flags name these machines.
 fn cluster_of(machines: impl IntoIterator<Item = usize>) -> Cluster {
-    let entry = |index| format!("{}={}", name_of(index), peer_url(index));
-    let flag = machines.into_iter().map(entry).collect::<Vec<_>>().join(",");
-    let initial = InitialCluster::parse(&flag).expect("these are URLs");
-    Cluster::bootstrap(&initial, "restores").expect("these are members")
+    bootstrap_cluster(machines.into_iter().map(name_of), "restores")
 }

@@ -42,6 +42,16 @@ impl Rng {
         &items[self.below(items.len() as u64) as usize]
     }
 
+    /// The index of one of `weights`, each as likely as its weight; `None` if all are 0.
+    pub fn pick_weighted(&mut self, weights: &[u64]) -> Option<usize> {
+        let mut remaining = self.below(weights.iter().sum());
+        weights.iter().position(|weight| {
+            let is_picked = remaining < *weight;
+            remaining = remaining.saturating_sub(*weight);
+            is_picked
+        })
+    }
+
     /// A new generator, seeded from this one, for one purpose.
     pub fn fork(&mut self) -> Self {
         Self::new(self.draw())

@@ -1,6 +1,5 @@
 //! Runs a seed, from its plan to the report.
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use api::key_value::KeyValueRef;
@@ -8,6 +7,7 @@ use backend::Bucket;
 use mvcc::RangeArgs;
 
 use crate::check::linearizability;
+use crate::counts::Counts;
 use crate::features::{Feature, Features};
 use crate::mask::StepFilter;
 use crate::nemesis::{CLOCK_DRIFT, Fault};
@@ -17,6 +17,7 @@ use crate::request_id::{self, SERVER_REACTOR};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use crate::world::World;
+use crate::{bottlenecks, catch_up, fault_pairs, housekeeping, leader_changes, space, tears};
 
 /// How long the members may take to serve again after all faults have ended.
 const PROGRESS_TIMEOUT: u64 = 40 * SECOND;
@@ -46,18 +47,8 @@ pub struct Report {
     pub time: u64,
     /// Client requests whose responses were checked.
     pub completed: u64,
-    /// Changes without a response, which may have taken effect.
-    pub unknown: u64,
-    /// Requests that had no effect.
-    pub failed: u64,
-    /// Events that watchers have received and checked.
-    pub events: u64,
-    /// States of members that were compared.
-    pub states: u64,
-    /// Keys for which the linearizability check exceeded its step limit.
-    pub inconclusive: u64,
     /// How often each fault and some other events have happened.
-    pub counts: BTreeMap<&'static str, u64>,
+    pub counts: Counts,
     /// The numbers of the faults that were injected.
     pub faults_injected: Vec<u64>,
     /// The numbers of the steps at which clients sent a request.
@@ -121,13 +112,6 @@ impl Report {
         self.log_lines.extend(other.log_lines);
         self.violations.extend(other.violations);
     }
-
-    fn append_with_counts(&mut self, other: Self) {
-        for (name, count) in &other.counts {
-            *self.counts.entry(name).or_default() += count;
-        }
-        self.append(other);
-    }
 }
 
 /// Runs a seed.
@@ -143,37 +127,25 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
     let plan = Plan::mixed(&mut rng, features, options.is_long).for_seed(seed);
     let mut report = run_plan(seed, plan, rng, options);
-    if features.has(Feature::AutoFree)
-        && crate::space::has_small_volume_scenario(seed)
-        && report.violations.is_empty()
-    {
-        report.append_with_counts(crate::space::small_volumes::run(seed, options));
-    }
-    if crate::housekeeping::has_scenario(seed) && report.violations.is_empty() {
-        report.append_with_counts(crate::housekeeping::run(seed, options));
-    }
-    if crate::leader_changes::has_scenario(seed) && report.violations.is_empty() {
-        report.append_with_counts(crate::leader_changes::run(seed, options));
-    }
-    if let Some(scenario) = crate::catch_up::Scenario::of_seed(seed)
-        && report.violations.is_empty()
-    {
-        report.append_with_counts(scenario.run(seed, options));
-    }
-    if let Some(scenario) = crate::bottlenecks::Scenario::of_seed(seed)
-        && report.violations.is_empty()
-    {
-        report.append_with_counts(scenario.run(seed, options));
-    }
-    if let Some(scenario) = crate::tears::Scenario::of_seed(seed)
-        && report.violations.is_empty()
-    {
-        report.append_with_counts(scenario.run(seed, options));
-    }
-    if let Some(pair) = crate::fault_pairs::Pair::of_seed(seed)
-        && report.violations.is_empty()
-    {
-        report.append_with_counts(pair.run(seed, options));
+    let has_small_volumes =
+        features.has(Feature::AutoFree) && space::has_small_volume_scenario(seed);
+    // Each runs in a simulation of its own, if the seed has it.
+    let scenarios: [&dyn Fn() -> Option<Report>; _] = [
+        &|| has_small_volumes.then(|| space::small_volumes::run(seed, options)),
+        &|| housekeeping::has_scenario(seed).then(|| housekeeping::run(seed, options)),
+        &|| leader_changes::has_scenario(seed).then(|| leader_changes::run(seed, options)),
+        &|| Some(catch_up::Scenario::of_seed(seed)?.run(seed, options)),
+        &|| Some(bottlenecks::Scenario::of_seed(seed)?.run(seed, options)),
+        &|| Some(tears::Scenario::of_seed(seed)?.run(seed, options)),
+        &|| Some(fault_pairs::Pair::of_seed(seed)?.run(seed, options)),
+    ];
+    for scenario in scenarios {
+        if report.violations.is_empty()
+            && let Some(other) = scenario()
+        {
+            report.counts.extend(other.counts.iter());
+            report.append(other);
+        }
     }
     report
 }
@@ -181,63 +153,50 @@ pub fn run(seed: u64, options: &Options) -> Report {
 /// Runs a plan.
 #[must_use]
 pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
-    let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
-    trace.log(0, || format!("{plan:#?}"));
-    let mut world = World::new(plan, rng, trace);
-    world.mask = options.mask.clone();
-    world.has_idle_phase = options.has_idle_phase;
-    let mut inconclusive = 0;
-    // A panic in a member is a finding like any other.
-    let result = catch_unwind(AssertUnwindSafe(|| {
+    run_scenario(seed, plan, rng, options, |world| {
+        world.mask = options.mask.clone();
+        world.has_idle_phase = options.has_idle_phase;
         world.execute();
         if world.observer.violations.is_empty() {
-            world.for_each_cluster(|world| inconclusive += world.check_linearizability());
+            world.for_each_cluster(World::check_linearizability);
         }
-    }));
-    if let Err(panic) = result {
-        world.observer.violation(format!("panic: {}", panic_text(&*panic)));
-    }
-    report(seed, world, inconclusive)
+    })
 }
 
-pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
+/// Makes the world of a plan, and lets `scenario` run it.
+pub(crate) fn run_scenario(
+    seed: u64,
+    plan: Plan,
+    rng: Rng,
+    options: &Options,
+    scenario: impl FnOnce(&mut World),
+) -> Report {
+    let mut trace = Trace::new(options.keeps_log);
+    trace.log(0, || format!("{plan:#?}"));
+    let mut world = World::new(plan, rng, trace);
+    world.report_panic(scenario);
+    report(seed, world)
+}
+
+pub(crate) fn report(seed: u64, mut world: World) -> Report {
     let mut counts = std::mem::take(&mut world.event_counts);
-    world.for_each_cluster(|world| {
-        for (name, count) in &world.observer.space_events {
-            *counts.entry(name).or_default() += count;
-        }
-    });
+    world.for_each_cluster(|world| counts.extend(world.observer.counts.iter()));
+    counts.extend(world.net.counts.iter());
+    counts.extend(world.watchers.counts.iter());
     let deletions = &world.observer.stepped_deletions;
+    let with_writes = deletions.values().filter(|has_writes| **has_writes);
     counts.extend([
-        ("lost message", world.net.lost),
-        ("duplicated message", world.net.duplicated),
-        ("blocked message", world.net.blocked),
-        ("message too large", world.net.too_large),
         ("installed snapshot", world.observer.snapshot_installs),
-        ("database ahead of its snapshot", world.observer.stale_snapshot_labels),
-        ("stalled leader", world.observer.stalled_leader_transfers),
-        ("slow leader", world.observer.slow_leader_transfers),
         ("priority leadership transfer", world.observer.priority_transfers),
-        ("lost proposal", world.observer.lost),
-        ("deferred scan", world.observer.deferred_scans),
-        ("start from the index cache", world.observer.index_cache_starts),
         ("deletion in steps", deletions.len() as u64),
-        (
-            "write during a deletion",
-            deletions.values().filter(|has_writes| **has_writes).count() as u64,
-        ),
-        ("entries read from the WAL", world.observer.wal_reads),
-        ("leader held back", world.observer.held_back_leaders),
-        ("resumed watch", world.watchers.resumed),
+        ("write during a deletion", with_writes.count() as u64),
         ("revoked lease", world.observer.revoked.len() as u64),
-        ("full send queue", world.net.rejected),
-        ("slow snapshot", world.net.slow_snapshot_transfers),
-        ("alarm raised", world.observer.alarms),
-        ("watch from a past revision", world.watchers.from_past_revision),
-        ("watch from a future revision", world.watchers.from_future_revision),
         ("large value", world.clients.large_value_count),
         ("users changed", world.observer.users.len().saturating_sub(1) as u64),
-        ("permission denied", world.observer.permission_denials),
+        ("operation of unknown outcome", world.clients.unknown),
+        ("operation without effect", world.clients.failed),
+        ("watch event checked", world.watchers.events),
+        ("state compared", world.observer.states_compared),
     ]);
     Report {
         seed,
@@ -247,11 +206,6 @@ pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
         steps: world.trace.steps(),
         time: world.now,
         completed: world.clients.completed,
-        unknown: world.clients.unknown,
-        failed: world.clients.failed,
-        events: world.watchers.events,
-        states: world.observer.states_compared,
-        inconclusive,
         counts,
         faults_injected: world.faults_injected,
         requests_sent: world.clients.request_steps,
@@ -260,6 +214,13 @@ pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
 }
 
 impl World {
+    /// Runs `work`. A panic in it is a finding like any other.
+    pub(crate) fn report_panic(&mut self, work: impl FnOnce(&mut Self)) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| work(self))) {
+            self.observer.violation(format!("panic: {}", panic_text(&*panic)));
+        }
+    }
+
     /// Executes the run: fault injection, the liveness check, an idle period, and optionally bursts
     /// under high latency.
     fn execute(&mut self) {
@@ -433,9 +394,7 @@ impl World {
 
     /// Whether the leader has the highest priority of all voters.
     pub(crate) fn has_preferred_leader(&self) -> bool {
-        let priority = |node: usize| {
-            self.plan.settings.priority_of(self.nodes[node].identity.metadata.node_id)
-        };
+        let priority = |node: usize| self.plan.settings.priority_of(self.nodes[node].id());
         let voters = self.members().into_iter().filter(|node| self.is_voter(*node));
         self.leader().is_some_and(|leader| Some(priority(leader)) >= voters.map(priority).max())
     }
@@ -456,6 +415,13 @@ impl World {
             }
             self.run_until((self.now + SECOND / 10).min(end));
         }
+    }
+
+    /// Goes on until there is a leader and all nodes serve, which must happen before `end`.
+    pub(crate) fn await_service(&mut self, end: u64) {
+        self.run_until_condition(end, "serve", |world| {
+            world.leader().is_some() && world.serving().len() == world.nodes.len()
+        });
     }
 
     pub(crate) fn describe(&self) -> String {
@@ -551,8 +517,7 @@ impl World {
         violations.into_iter().for_each(|description| self.observer.violation(description));
     }
 
-    fn check_linearizability(&mut self) -> u64 {
-        let mut inconclusive = 0;
+    fn check_linearizability(&mut self) {
         for (key, calls) in self.clients.histories(self.cluster_id) {
             match linearizability::is_linearizable(&calls) {
                 Ok(true) => {}
@@ -563,9 +528,10 @@ impl World {
                         "the history of key {key} is not linearizable; its last calls: {last:?}"
                     ));
                 }
-                Err(linearizability::StepLimitExceeded) => inconclusive += 1,
+                Err(linearizability::StepLimitExceeded) => {
+                    self.count_event("history too hard to judge")
+                }
             }
         }
-        inconclusive
     }
 }

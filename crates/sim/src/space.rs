@@ -307,7 +307,7 @@ impl Observer {
             SpaceEvent::Waiting(_) => ("alarm of another member", true),
             SpaceEvent::PrefixScan(_) => ("prefix scan", true),
         };
-        *self.space_events.entry(name).or_default() += 1;
+        self.counts.add(name);
         if !is_correct {
             self.violation(format!("{:x} decides {event:x?} with {space:?}", cluster.local_id()));
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use sim::counts::Counts;
 use sim::coverage;
 use sim::features::{Feature, Features};
 use sim::run::{Options, Report};
@@ -15,16 +16,11 @@ pub(crate) struct Summary {
     nanoseconds: u128,
     steps: u64,
     completed: u64,
-    unknown: u64,
-    rejected_writes: u64,
-    events: u64,
-    states: u64,
-    inconclusive: u64,
     /// The number of seeds with each set of features.
     features: BTreeMap<Features, u64>,
     failed_seeds: BTreeSet<u64>,
     last_seed: u64,
-    counts: BTreeMap<&'static str, u64>,
+    counts: Counts,
 }
 
 impl Summary {
@@ -40,14 +36,7 @@ impl Summary {
         self.nanoseconds += u128::from(report.time);
         self.steps += report.steps;
         self.completed += report.completed;
-        self.unknown += report.unknown;
-        self.rejected_writes += report.failed;
-        self.events += report.events;
-        self.states += report.states;
-        self.inconclusive += report.inconclusive;
-        for (name, count) in &report.counts {
-            *self.counts.entry(name).or_default() += count;
-        }
+        self.counts.extend(report.counts.iter());
     }
 
     /// Counts each known limitation that was hit too often as a failure.
@@ -88,20 +77,13 @@ impl Summary {
     }
 
     pub(crate) fn print(&self, elapsed: Duration) {
-        for (name, count) in &self.counts {
+        for (name, count) in self.counts.iter() {
             println!("{count:10} {name}");
         }
         let seeds = (self.passed + self.failed) as f64;
         println!("{:10.2} simulated hours", self.nanoseconds as f64 / 3.6e12);
         println!("{:10} steps", self.steps);
         println!("{:10} operations checked", self.completed);
-        println!(
-            "{:10} operations of unknown outcome, {} without effect",
-            self.unknown, self.rejected_writes
-        );
-        println!("{:10} watch events checked", self.events);
-        println!("{:10} states compared", self.states);
-        println!("{:10} histories too hard to judge", self.inconclusive);
         println!("{:10.2} seeds a second", seeds / elapsed.as_secs_f64().max(1e-9));
         self.print_pairs();
         if !self.failed_seeds.is_empty() {

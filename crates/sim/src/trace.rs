@@ -17,10 +17,10 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// A trace that also keeps readable lines.
+    /// A trace that keeps readable lines only with `keeps_log`.
     #[must_use]
-    pub fn with_log() -> Self {
-        Self { log_lines: Some(Vec::new()), ..Self::default() }
+    pub fn new(keeps_log: bool) -> Self {
+        Self { log_lines: keeps_log.then(Vec::new), ..Self::default() }
     }
 
     /// Adds an event to the checksum.

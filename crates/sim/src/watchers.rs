@@ -11,6 +11,7 @@ use gate::{Decision, Need};
 use mvcc::watch::{Command, Commands, Create, Kind, Options, Outbox, Response, Stats, Unsent};
 use mvcc::{Event, EventKind};
 
+use crate::counts::Counts;
 use crate::observer::Change;
 use crate::plan::{MS, Plan};
 use crate::process::Settings;
@@ -92,14 +93,8 @@ pub struct Watchers {
     next_stream: u64,
     /// Events received.
     pub events: u64,
-    /// Progress notifications received.
-    pub progress: u64,
-    /// How often a watcher resumed on a new stream.
-    pub resumed: u64,
-    /// How often a watcher started at an old revision.
-    pub from_past_revision: u64,
-    /// How often a watcher started at a future revision.
-    pub from_future_revision: u64,
+    /// How often watchers have started in each unusual way.
+    pub counts: Counts,
     rng: Rng,
 }
 
@@ -126,10 +121,7 @@ impl Watchers {
             streams: BTreeMap::new(),
             next_stream: 1,
             events: 0,
-            progress: 0,
-            resumed: 0,
-            from_past_revision: 0,
-            from_future_revision: 0,
+            counts: Counts::default(),
             rng,
         }
     }
@@ -151,11 +143,11 @@ impl Watchers {
         match self.rng.below(4) {
             0 => {
                 *received_revision = Some(self.rng.below(min_revision as u64) as i64);
-                self.from_past_revision += 1;
+                self.counts.add("watch from a past revision");
             }
             1 => {
                 *received_revision = Some(min_revision + self.rng.below(50) as i64);
-                self.from_future_revision += 1;
+                self.counts.add("watch from a future revision");
             }
             _ => *received_revision = None,
         }
@@ -228,7 +220,9 @@ impl World {
         watchers.next_stream += 1;
         watchers.streams.insert(stream, number);
         let watcher = &mut watchers.all[number];
-        watchers.resumed += u64::from(watcher.received_revision.is_some());
+        if watcher.received_revision.is_some() {
+            watchers.counts.add("resumed watch");
+        }
         let create = Create {
             stream,
             key: watcher.key.clone(),
@@ -387,10 +381,7 @@ impl World {
             Kind::Created => {
                 watcher.received_revision.get_or_insert(response.revision);
             }
-            Kind::Progress => {
-                self.watchers.progress += 1;
-                self.handle_events(number, &[], response.revision);
-            }
+            Kind::Progress => self.handle_events(number, &[], response.revision),
             Kind::Events { events, .. } => {
                 self.watchers.events += events.len() as u64;
                 let revision =

@@ -7,6 +7,7 @@ mod node;
 mod stages;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
 
 use cluster::{Cluster, InitialCluster};
@@ -17,6 +18,7 @@ use self::clusters::ClusterRecords;
 use self::delivery::SnapshotTransfer;
 pub use self::node::Node;
 use crate::clients::Clients;
+use crate::counts::Counts;
 use crate::features::Feature;
 use crate::mask::StepFilter;
 use crate::nemesis::FaultEnd;
@@ -25,7 +27,6 @@ use crate::observer::Observer;
 use crate::operator_errors::Operator;
 use crate::plan::{Latency, MS, Plan, SECOND};
 use crate::process::{Exit, Identity, Stage};
-use crate::queue::Queue;
 use crate::relay;
 use crate::rng::Rng;
 use crate::space::{PendingRequests, Space};
@@ -158,7 +159,7 @@ pub struct World {
     /// A checksum of everything that has happened.
     pub trace: Trace,
     /// How often each fault or other counted event has occurred.
-    pub event_counts: BTreeMap<&'static str, u64>,
+    pub event_counts: Counts,
     /// The numbers of the faults that were injected.
     pub faults_injected: Vec<u64>,
     /// How many faults were drawn.
@@ -187,13 +188,24 @@ pub struct World {
     /// Snapshots that are being transferred.
     snapshot_transfers: BTreeMap<u64, SnapshotTransfer>,
     next_transfer_id: u64,
-    queue: Queue<Action>,
+    /// The actions by their time, and then in the order in which they were scheduled.
+    queue: BTreeMap<(u64, u64), Action>,
+    actions_scheduled: u64,
+}
+
+pub(crate) fn name_of(node: usize) -> String {
+    format!("m{node}")
+}
+
+/// The cluster whose flags have these members, each with its name in its URL, and this token.
+pub(crate) fn bootstrap_cluster(names: impl IntoIterator<Item: Display>, token: &str) -> Cluster {
+    let entries = names.into_iter().map(|name| format!("{name}=http://{name}:2380"));
+    let initial = InitialCluster::parse(&entries.collect::<Vec<_>>().join(","));
+    Cluster::bootstrap(&initial.expect("these are URLs"), token).expect("these are members")
 }
 
 fn initial_cluster(members: usize) -> Cluster {
-    let urls = (0..members).map(|number| format!("m{number}=http://m{number}:2380"));
-    let initial = InitialCluster::parse(&urls.collect::<Vec<_>>().join(","));
-    Cluster::bootstrap(&initial.expect("these are URLs"), "sim").expect("these are members")
+    bootstrap_cluster((0..members).map(name_of), "sim")
 }
 
 impl World {
@@ -205,19 +217,9 @@ impl World {
     /// A cluster that is about to start for the first time.
     #[must_use]
     pub fn new(plan: Plan, mut rng: Rng, trace: Trace) -> Self {
-        let names: Vec<String> = (0..plan.members).map(|number| format!("m{number}")).collect();
         let cluster = initial_cluster(plan.members);
-        let nodes = names
-            .iter()
-            .map(|name| {
-                let id = cluster.member_by_name(name).expect("a founder").id;
-                Node::new(Identity {
-                    name: name.clone(),
-                    metadata: wal::Metadata { node_id: id, cluster_id: cluster.id() },
-                    initial_members: cluster.members().cloned().collect(),
-                })
-            })
-            .collect();
+        let founder = |node| Node::new(Identity::founder(&name_of(node), &cluster));
+        let nodes = (0..plan.members).map(founder).collect();
         let mut world = Self {
             now: 0,
             net: Network::new(plan.net.clone(), rng.fork()),
@@ -233,7 +235,7 @@ impl World {
             auxiliary_request_count: 0,
             nodes,
             trace,
-            event_counts: BTreeMap::new(),
+            event_counts: Counts::default(),
             faults_injected: Vec::new(),
             faults_drawn: 0,
             last_fault_node: 0,
@@ -248,7 +250,8 @@ impl World {
             removals_requested: BTreeSet::new(),
             snapshot_transfers: BTreeMap::new(),
             next_transfer_id: 0,
-            queue: Queue::default(),
+            queue: BTreeMap::new(),
+            actions_scheduled: 0,
             rng,
             plan,
         };
@@ -275,7 +278,7 @@ impl World {
 
     /// Adds a node without a member, on which nothing starts until an operator says so.
     pub(crate) fn add_spare_node(&mut self) {
-        let name = format!("m{}", self.nodes.len());
+        let name = name_of(self.nodes.len());
         let metadata = wal::Metadata { node_id: 0, cluster_id: self.cluster_id };
         let mut node = Node::new(Identity { name, metadata, initial_members: Vec::new() });
         node.is_restart_disabled = true;
@@ -290,12 +293,13 @@ impl World {
 
     /// Schedules an action.
     pub fn after(&mut self, delay: u64, action: Action) {
-        self.queue.add(self.now + delay, action);
+        self.actions_scheduled += 1;
+        self.queue.insert((self.now + delay, self.actions_scheduled), action);
     }
 
     /// Counts a fault or another event for the summary.
     pub fn count_event(&mut self, name: &'static str) {
-        *self.event_counts.entry(name).or_default() += 1;
+        self.event_counts.add(name);
     }
 
     /// Executes actions until `end`, or until there is a violation. The same cluster is selected
@@ -303,8 +307,9 @@ impl World {
     pub fn run_until(&mut self, end: u64) {
         let cluster_id = self.cluster_id;
         while self.observer.violations.is_empty()
-            && let Some((at, action)) = self.queue.next_until(end)
+            && let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end)
         {
+            let ((at, _), action) = next.remove_entry();
             self.now = at;
             self.observer.now = at;
             self.dispatch(action);

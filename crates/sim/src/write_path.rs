@@ -199,7 +199,7 @@ impl World {
     /// Returns an ID for a request that does not come from the ordinary clients.
     pub(crate) fn next_request_id(&mut self, node: usize) -> u64 {
         self.auxiliary_request_count += 1;
-        let member_id = self.nodes[node].identity.metadata.node_id;
+        let member_id = self.nodes[node].id();
         request_id::new(
             member_id,
             CLIENT_REACTOR,

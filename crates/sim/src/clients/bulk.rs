@@ -68,7 +68,7 @@ impl World {
     }
 
     pub(super) fn send_extra_request(&mut self, client: usize, node: usize, op: &Op, timeout: u64) {
-        let member_id = self.nodes[node].identity.metadata.node_id;
+        let member_id = self.nodes[node].id();
         let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.next_number());
         let caller = if self.plan.has_users { "root" } else { "" };
         self.trace.log(self.now, || format!("c{client} {caller} asks m{node}: {op:?} ({id:x})"));

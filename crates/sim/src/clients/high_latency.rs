@@ -96,7 +96,7 @@ impl World {
             self.members().into_iter().filter(|peer| *peer != leader).collect();
         others.sort_by_key(|node| self.is_voter(*node));
         for node in others.iter().copied() {
-            let id = self.nodes[node].identity.metadata.node_id;
+            let id = self.nodes[node].id();
             if !self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new()) {
                 return;
             }

@@ -111,13 +111,7 @@ impl Clients {
     }
 
     pub(super) fn draw_op(&mut self, now: u64) -> Op {
-        let total: u64 = self.request_weights.iter().sum();
-        let mut remaining_weight = self.rng.below(total);
-        let kind = self.request_weights.iter().position(|weight| {
-            let is_selected = remaining_weight < *weight;
-            remaining_weight = remaining_weight.saturating_sub(*weight);
-            is_selected
-        });
+        let kind = self.rng.pick_weighted(&self.request_weights);
         let key = self.rng.below(self.keys);
         match kind.unwrap_or(0) {
             1 => Op::Get(key),

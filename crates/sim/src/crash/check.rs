@@ -46,10 +46,6 @@ fn wal_dir() -> &'static Path {
     Path::new("/data/member/wal")
 }
 
-fn error_with_context(what: &str, err: impl std::fmt::Display) -> String {
-    format!("{what}: {err}")
-}
-
 impl LeaderLog {
     /// Reads this member's Raft log from its first entry.
     ///
@@ -57,7 +53,7 @@ impl LeaderLog {
     /// If its log can't be read.
     pub fn of(member: &TestMember) -> Result<Self, String> {
         let replay = wal::open_for_read(&member.disk, wal_dir(), &SnapshotRecord::default());
-        let replay = replay.map_err(|err| error_with_context("the leader's log", err))?;
+        let replay = replay.map_err(|err| format!("the leader's log: {err}"))?;
         let mut entries = replay.entries;
         entries.retain(|entry| entry.index <= replay.hard_state.commit);
         let term = replay.hard_state.term + 1;
@@ -140,10 +136,10 @@ impl ExpectedState {
     fn check_intact(&self, process: &Process) -> Result<(), String> {
         let view = process.applier.backend().reader().snapshot();
         if let Some(corruption) = bolt::check(&view).first() {
-            return Err(error_with_context("the database is damaged", corruption));
+            return Err(format!("the database is damaged: {corruption}"));
         }
         if let Some(page) = bolt::malformed_pages(&view).unwrap_or_default().first() {
-            return Err(error_with_context("etcd could panic on the database", page));
+            return Err(format!("etcd could panic on the database: {page}"));
         }
         let applied = process.applier.applied_index();
         if applied == 0 {
@@ -214,7 +210,7 @@ fn check_commit_index(disk: &MemDisk) -> Result<(), String> {
 
 /// Checks that the WAL still has the term, the vote and the entries that were acknowledged.
 fn check_wal(disk: &MemDisk, acked: &Acked) -> Result<(), String> {
-    let unreadable = |err| error_with_context("its log", err);
+    let unreadable = |err: wal::Error| format!("its log: {err}");
     let snapshots = wal::valid_snapshots(disk, wal_dir()).map_err(unreadable)?;
     let from = snapshots.last().cloned().unwrap_or_default();
     let replay = wal::open_for_read(disk, wal_dir(), &from).map_err(unreadable)?;

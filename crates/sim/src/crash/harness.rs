@@ -7,7 +7,7 @@ use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::wire::Encode;
 use bytes::Bytes;
-use cluster::{Cluster, InitialCluster, Member, member_id};
+use cluster::{Member, member_id};
 use datadir::boot::Start;
 use platform::{MemDisk, Moment};
 use prost::Message as _;
@@ -21,6 +21,7 @@ use crate::process::{Exit, Identity, Output, Process, STAGES, Settings, Stage};
 use crate::rbac;
 use crate::request_id::{self, CLIENT_REACTOR};
 use crate::rng::Rng;
+use crate::world::bootstrap_cluster;
 
 /// The index of the member under test, the target.
 pub const TARGET: usize = 0;
@@ -108,21 +109,9 @@ pub fn identities(target: Target) -> Vec<Identity> {
         Target::Learner => &["leader"][..],
         Target::Survivor => &["target", "other", "leader"][..],
     };
-    let urls: Vec<String> =
-        initial_members.iter().map(|name| format!("{name}=http://{name}:2380")).collect();
-    let initial = InitialCluster::parse(&urls.join(",")).expect("these are URLs");
-    let cluster = Cluster::bootstrap(&initial, "crash").expect("these are members");
-    let mut identities: Vec<Identity> = initial_members
-        .iter()
-        .map(|name| {
-            let id = cluster.member_by_name(name).expect("a founder").id;
-            Identity {
-                name: (*name).to_owned(),
-                metadata: wal::Metadata { node_id: id, cluster_id: cluster.id() },
-                initial_members: cluster.members().cloned().collect(),
-            }
-        })
-        .collect();
+    let cluster = bootstrap_cluster(initial_members, "crash");
+    let founder = |name: &&str| Identity::founder(name, &cluster);
+    let mut identities: Vec<Identity> = initial_members.iter().map(founder).collect();
     if target == Target::Learner {
         let name = "target".to_owned();
         let node_id = member_id(&["http://target:2380".to_owned()], "crash");
@@ -436,10 +425,7 @@ impl Harness {
     }
 
     fn send(&mut self, event: Event) {
-        let server = self.serving_index();
-        if let Some(process) = &mut self.members[server].process {
-            process.send(event);
-        }
+        self.send_event(self.serving_index(), event);
     }
 
     fn request_id(&mut self) -> u64 {
@@ -506,25 +492,21 @@ impl Harness {
 
     /// Runs one stage of a member, or delivers a message. Returns false if there was nothing to do.
     fn run_one_step(&mut self) -> Result<bool, Exit> {
-        let mut choices: Vec<(usize, Stage, u64)> = Vec::new();
+        let mut choices: Vec<(usize, Stage)> = Vec::new();
         for (number, member) in self.members.iter().enumerate() {
             let Some(process) = &member.process else { continue };
-            let ready = STAGES.iter().zip(self.stage_weights);
-            let ready = ready.filter(|(stage, _)| process.has_work(**stage));
-            choices.extend(ready.map(|(stage, weight)| (number, *stage, weight)));
+            let ready = STAGES.into_iter().filter(|stage| process.has_work(*stage));
+            choices.extend(ready.map(|stage| (number, stage)));
         }
         if !self.in_flight.is_empty() && (choices.is_empty() || self.rng.chance(300_000)) {
             self.deliver()?;
             return Ok(true);
         }
-        let total: u64 = choices.iter().map(|(.., weight)| weight).sum();
-        let mut remaining_weight = self.rng.below(total);
-        let chosen = choices.iter().find(|(.., weight)| {
-            let is_selected = remaining_weight < *weight;
-            remaining_weight = remaining_weight.saturating_sub(*weight);
-            is_selected
-        });
-        let Some((member, stage, _)) = chosen.copied() else { return Ok(false) };
+        let weights = choices.iter().map(|(_, stage)| self.stage_weights[*stage as usize]);
+        let Some(chosen) = self.rng.pick_weighted(&Vec::from_iter(weights)) else {
+            return Ok(false);
+        };
+        let (member, stage) = choices[chosen];
         let batch = *self.rng.pick(&[1, 2, 64]);
         let mut out = Vec::new();
         let Some(process) = &mut self.members[member].process else { return Ok(false) };

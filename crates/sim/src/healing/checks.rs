@@ -23,7 +23,7 @@ impl World {
     /// Records that the member of a node has lost its WAL, so its ID must never take part in Raft
     /// again.
     pub(super) fn mark_wal_lost(&mut self, node: usize) {
-        self.observer.members_without_wal.insert(self.nodes[node].identity.metadata.node_id);
+        self.observer.members_without_wal.insert(self.nodes[node].id());
         self.nodes[node].healing.has_lost_wal = true;
         self.nodes[node].healing.flipped_segments.clear();
     }
@@ -72,7 +72,7 @@ impl World {
             && has_corrupt_record(&process.reader)
             && monitor.last_verdict() == Some(Verdict::Unknown)
         {
-            self.event_counts.insert(self.snapshot_limitation(), 1);
+            self.event_counts.mark(self.snapshot_limitation());
             let status = SnapshotStatus::Failure;
             return self.send_event(node, Event::SnapshotSent { to: message.to, status });
         }
@@ -167,7 +167,7 @@ impl World {
     /// Removes a learner, as the log of a member that waits for its slot advises. It starts again
     /// without data once that member has joined.
     fn make_room(&mut self, learner: usize) {
-        let id = self.nodes[learner].identity.metadata.node_id;
+        let id = self.nodes[learner].id();
         self.kill(learner);
         self.wipe_disk(learner);
         self.nodes[learner].is_restart_disabled = true;
@@ -279,7 +279,7 @@ impl World {
         if !self.heals(node) {
             return;
         }
-        let id = self.nodes[node].identity.metadata.node_id;
+        let id = self.nodes[node].id();
         self.kill(node);
         match self.rng.chance(500_000) {
             true => self.wipe_disk(node),

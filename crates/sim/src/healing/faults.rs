@@ -176,8 +176,7 @@ impl World {
     fn raise_alarm(&mut self, corrupted: usize) {
         let Some(&other) = self.running().first() else { return };
         if self.rng.chance(500_000) {
-            let [corrupted_id, healthy_id] =
-                [corrupted, other].map(|peer| self.nodes[peer].identity.metadata.node_id);
+            let [corrupted_id, healthy_id] = [corrupted, other].map(|peer| self.nodes[peer].id());
             let id = *self.rng.pick(&[corrupted_id, corrupted_id, healthy_id, 0]);
             self.propose_corrupt_alarm(other, AlarmAction::Activate, id);
         }

@@ -166,7 +166,7 @@ impl World {
         }
         corrupted_writes.extend(common);
         if !corrupted_writes.is_empty() {
-            self.event_counts.insert(UNDETECTABLE, 1);
+            self.event_counts.mark(UNDETECTABLE);
             self.nodes[to].deployment.volume.corrupted_writes.extend(corrupted_writes);
         }
     }

@@ -159,8 +159,7 @@ impl World {
     }
 
     fn request(&mut self, node: usize, number: u64, op: OpRef<'_>) {
-        let id =
-            request_id::new(self.nodes[node].identity.metadata.node_id, CLIENT_REACTOR, number);
+        let id = request_id::new(self.nodes[node].id(), CLIENT_REACTOR, number);
         let data = InternalRequestRef { id, op: Some(op), ..Default::default() }.encode_to_vec();
         self.send_event(node, Event::Propose(vec![Proposal::new(id, data.into())]));
     }

@@ -162,7 +162,9 @@ impl Process {
                 .map(|(token, response)| Output::CommandResponse(token, response)),
         );
         for (mut message, view) in output.snapshots.drain(..) {
-            observer.stale_snapshot_labels += u64::from(self.stale_labels.relabel(&mut message));
+            if self.stale_labels.relabel(&mut message) {
+                observer.counts.add("database ahead of its snapshot");
+            }
             let mut database = vec![0; view.tx.size() as usize];
             view.tx.image().read_at(0, &mut database).map_err(disk_error)?;
             out.push(Output::SendSnapshot(message, database.into()));

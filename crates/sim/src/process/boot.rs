@@ -24,7 +24,7 @@ use super::{Exit, Leadership, Process, disk_error, index_cache, invariants};
 use crate::request_id::{self, SERVER_REACTOR};
 
 /// The identity of a member, which stays the same from its first start on.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Identity {
     /// Its name.
     pub name: String,
@@ -32,6 +32,16 @@ pub struct Identity {
     pub metadata: wal::Metadata,
     /// The initial members; empty for one that joins.
     pub initial_members: Vec<Member>,
+}
+
+impl Identity {
+    /// The identity of an initial member of a cluster.
+    pub(crate) fn founder(name: &str, cluster: &Cluster) -> Self {
+        let node_id = cluster.member_by_name(name).expect("a founder").id;
+        let metadata = wal::Metadata { node_id, cluster_id: cluster.id() };
+        let initial_members = cluster.members().cloned().collect();
+        Self { name: name.to_owned(), metadata, initial_members }
+    }
 }
 
 /// The settings of a member. All members of a run share most of them.
@@ -97,6 +107,22 @@ impl Settings {
     pub fn timeouts(&self) -> TimeLimits {
         const DISK_TICKS: u32 = 50;
         TimeLimits::new(self.tick * self.election_ticks).with_disk(self.tick * DISK_TICKS)
+    }
+
+    /// The options of a start, with the default limits for the batches of the backend.
+    pub(crate) fn boot_options(&self, unix_time: Duration) -> boot::Options {
+        boot::Options {
+            backend: backend::Options {
+                map_bytes: 64 << 20,
+                alloc_bytes: self.alloc_bytes,
+                ..backend::Options::default()
+            },
+            log: wal::Options { segment_bytes: self.segment_bytes, ..wal::Options::default() },
+            replay: apply::Options::default(),
+            max_learners: self.max_learners,
+            peer_urls: Vec::new(),
+            unix_time,
+        }
     }
 
     /// The leader priority of the member with this ID.
@@ -233,7 +259,7 @@ impl Process {
     }
 }
 
-pub(super) fn files_on<D: platform::Disk>(disk: D) -> DataDir<D> {
+pub(crate) fn files_on<D: platform::Disk>(disk: D) -> DataDir<D> {
     DataDir::new(disk, "/data".as_ref(), None)
 }
 
@@ -258,20 +284,9 @@ fn load(
         boot::Error::Refused(refusal) => refused(refusal),
         _ => disk_error(err),
     };
-    let options = boot::Options {
-        backend: backend::Options {
-            batch_interval: settings.batch_interval,
-            batch_limit: settings.batch_limit,
-            map_bytes: 64 << 20,
-            alloc_bytes: settings.alloc_bytes,
-            ..backend::Options::default()
-        },
-        log: wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() },
-        replay: apply::Options::default(),
-        max_learners: settings.max_learners,
-        peer_urls: Vec::new(),
-        unix_time: Duration::ZERO,
-    };
+    let mut options = settings.boot_options(Duration::ZERO);
+    options.backend.batch_interval = settings.batch_interval;
+    options.backend.batch_limit = settings.batch_limit;
     let prepared = boot::prepare(files, start).map_err(failed)?;
     let (opened, state) = prepared.open(files.disk.clone(), &options).map_err(failed)?;
     if let Some(state) = state {

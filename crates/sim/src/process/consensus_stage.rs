@@ -17,7 +17,9 @@ impl Process {
     pub fn begin(&mut self, out: &mut Vec<Output>, observer: &mut Observer) -> Result<(), Exit> {
         let findings = std::mem::take(&mut self.findings);
         self.report(findings, observer);
-        observer.index_cache_starts += u64::from(self.has_used_index_cache);
+        if self.has_used_index_cache {
+            observer.counts.add("start from the index cache");
+        }
         let mut effects = Vec::new();
         self.replica.flush(&mut effects);
         effects.into_iter().try_for_each(|effect| self.perform(effect, out, observer))
@@ -74,7 +76,7 @@ impl Process {
             }
             Effect::Retain(retention) => self.disk_queue.push_back(DiskInput::Retain(retention)),
             Effect::ReadLog { follower, lookup } => {
-                observer.wal_reads += 1;
+                observer.counts.add("entries read from the WAL");
                 self.log_reads.push((follower, lookup));
             }
             Effect::Apply(entries) => {
@@ -92,13 +94,15 @@ impl Process {
             Effect::Probe(to) => out.push(Output::Probe(to)),
             Effect::ResumeAppends(from) | Effect::DiscardAppends(from) => {
                 let discards = matches!(effect, Effect::DiscardAppends(_));
-                observer.held_back_leaders += u64::from(self.resume_appends(from, discards));
+                if self.resume_appends(from, discards) {
+                    observer.counts.add("leader held back");
+                }
             }
             Effect::SendSnapshot(message) => {
                 out.push(Output::Audit(audit::Event::SnapshotWanted(message)));
             }
             Effect::Install(snapshot) => {
-                observer.on_install();
+                observer.snapshot_installs += 1;
                 self.inputs.push_back(Input::Install(snapshot));
             }
             Effect::ReadReady(ids) => out.extend(ids.into_iter().map(Output::ReadReady)),

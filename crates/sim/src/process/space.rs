@@ -176,7 +176,7 @@ impl Process {
         let overcommit = self.disk_guard.lock().as_mut().and_then(|state| state.overcommit.take());
         if let Some((path, capacity)) = overcommit {
             self.disk.set_capacity(capacity);
-            *observer.space_events.entry("write waits for disk space").or_default() += 1;
+            observer.counts.add("write waits for disk space");
             let events = self.events.split_off(earlier_events);
             let inputs = self.inputs.split_off(earlier_inputs);
             self.blocked_writes.push(BlockedWrite { stage, path, since: now, events, inputs });

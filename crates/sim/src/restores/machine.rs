@@ -13,9 +13,10 @@ use datadir::survey::Access;
 use datadir::{DIR_MODE, DataDir, FILE_MODE, founding};
 use platform::{Disk, File, MemDisk, Open, Survival};
 
-use super::{Checked, INTERRUPTED, JOINED_LATE, START_TIME, Site, name_of};
+use super::{Checked, INTERRUPTED, JOINED_LATE, START_TIME, Site};
 use crate::observer::Observer;
-use crate::process::{Exit, Identity, Process, Settings, catch_panic};
+use crate::process::{Exit, Identity, Process, Settings, catch_panic, files_on};
+use crate::world::name_of;
 
 /// Ten years.
 const CLOCK_LEAD: Duration = Duration::from_hours(10 * 365 * 24);
@@ -52,13 +53,9 @@ pub(super) enum Clock {
 
 impl Machine {
     pub(super) fn founder(index: usize, cluster: &Cluster) -> Self {
-        let name = name_of(index);
-        let node_id = cluster.member_by_name(&name).expect("a founder").id;
-        let metadata = wal::Metadata { node_id, cluster_id: cluster.id() };
-        let initial_members = cluster.members().cloned().collect();
         Self {
             disk: MemDisk::new(),
-            identity: Identity { name, metadata, initial_members },
+            identity: Identity::founder(&name_of(index), cluster),
             state: State::Down,
             incarnation: 0,
             clock: Clock::Right,
@@ -69,7 +66,7 @@ impl Machine {
     }
 
     pub(super) fn files(&self) -> DataDir<MemDisk> {
-        files_on(&self.disk)
+        files_on(self.disk.clone())
     }
 
     pub(super) fn process(&self) -> Option<&Process> {
@@ -102,25 +99,6 @@ impl Machine {
     }
 }
 
-fn files_on(disk: &MemDisk) -> DataDir<MemDisk> {
-    DataDir::new(disk.clone(), "/data".as_ref(), None)
-}
-
-fn boot_options(settings: &Settings, unix_time: Duration) -> boot::Options {
-    boot::Options {
-        backend: backend::Options {
-            map_bytes: 64 << 20,
-            alloc_bytes: settings.alloc_bytes,
-            ..backend::Options::default()
-        },
-        log: wal::Options { segment_bytes: settings.segment_bytes, ..wal::Options::default() },
-        replay: apply::Options::default(),
-        max_learners: settings.max_learners,
-        peer_urls: Vec::new(),
-        unix_time,
-    }
-}
-
 impl Site {
     /// Replaces the data of a machine as `etcdutl snapshot restore` does, and returns the revision
     /// of the snapshot. With `sets_aside`, the tool reads the old data.
@@ -135,8 +113,8 @@ impl Site {
         self.crash(index);
         self.log(|| format!("m{index} is restored with {requested:?}, set aside: {sets_aside}"));
         let machine = &mut self.machines[index];
-        let options = boot_options(&self.settings, machine.unix_time(self.now));
-        let files = files_on(&MemDisk::new());
+        let options = self.settings.boot_options(machine.unix_time(self.now));
+        let files = files_on(MemDisk::new());
         let write = || -> Result<i64, Box<dyn Error>> {
             let old = match sets_aside {
                 true => OldData::read(machine.files().try_lock(Access::Read)?.survey()),
@@ -234,7 +212,7 @@ impl Site {
             return Ok(());
         }
         let machine = &mut self.machines[index];
-        let options = boot_options(&self.settings, machine.unix_time(self.now));
+        let options = self.settings.boot_options(machine.unix_time(self.now));
         let State::Waiting(pending) = std::mem::replace(&mut machine.state, State::Down) else {
             return Ok(());
         };
@@ -258,7 +236,7 @@ impl Site {
     pub(super) fn force(&mut self, index: usize) -> Checked<bool> {
         let machine = &self.machines[index];
         let files = machine.files();
-        let options = boot_options(&self.settings, machine.unix_time(self.now));
+        let options = self.settings.boot_options(machine.unix_time(self.now));
         let force = |site: &mut Self| -> Result<(), boot::Error> {
             if let Some(mut pending) = Pending::open(&files, site.settings.timeouts(), site.now)? {
                 pending.decide_alone(options.unix_time)?;

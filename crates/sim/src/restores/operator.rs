@@ -16,8 +16,9 @@ use super::network::revision_of;
 use super::{
     BESIDE_ETCD, CHECKED_REVISION, Checked, FORCED, IN_DOUBT, Lineage, MISSED, REPLACED_ON_ADVICE,
     RESTORED_ALONE, RESTORED_BESIDE_MAJORITY, RESTORED_ON_ADVICE, RESTORED_TOGETHER, START_TIME,
-    Site, WRONG_CLOCK, cluster_of, peer_url,
+    Site, WRONG_CLOCK, cluster_of,
 };
+use crate::healing::url;
 use crate::process::Process;
 use crate::request_id::{self, OPERATOR_REACTOR};
 
@@ -378,7 +379,7 @@ impl Site {
     fn replace(&mut self, index: usize) -> Checked {
         self.crash(index);
         let list = self.processes().next().ok_or("no member runs")?.applier.cluster().clone();
-        let peer_urls = vec![peer_url(index)];
+        let peer_urls = vec![url(index)];
         for old in list.members().filter(|member| member.peer_urls == peer_urls) {
             self.change_members(ConfChangeType::RemoveNode, old)?;
         }

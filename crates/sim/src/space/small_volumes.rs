@@ -8,7 +8,6 @@
 mod client;
 mod scenario;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 pub(crate) use self::client::PendingRequests;
@@ -17,7 +16,7 @@ use self::scenario::{Operation, SEGMENT, Scenario, Volume};
 use super::RECLAIM_TIMEOUT;
 use crate::features::Feature;
 use crate::plan::{MS, SECOND};
-use crate::process::{Process, panic_text};
+use crate::process::Process;
 use crate::rng::Rng;
 use crate::run::{self, Options, Report};
 use crate::trace::Trace;
@@ -61,7 +60,7 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
         &rng,
     );
     let world = || {
-        let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
+        let mut trace = Trace::new(options.keeps_log);
         trace.log(0, || format!("{scenario:?}"));
         World::new(plan.clone(), rng.clone(), trace)
     };
@@ -70,7 +69,7 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
         control_serves = run.serves_to_the_end(&scenario)
     });
     if !control.observer.violations.is_empty() {
-        return run::report(seed, control, 0);
+        return run::report(seed, control);
     }
     let mut world = run_scenario(world(), &scenario, Some(scenario.retention), |run| {
         let rejections = run.run_operations(&scenario.operations, control_serves);
@@ -79,7 +78,7 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
     });
     world.count_event(if control_serves { "control run serves" } else { "control run fails" });
 
-    run::report(seed, world, 0)
+    run::report(seed, world)
 }
 
 /// Starts the members on the scenario's volumes, and lets `act` go on from there.
@@ -102,16 +101,12 @@ fn run_scenario(
         is_exhausted: false,
     };
     let disks = scenario.volumes.iter().map(disk).collect();
-    let mut run =
-        ScenarioRun { world: &mut world, disks, settings, attempts: 0, slots_polled_at: 0 };
-    let result = catch_unwind(AssertUnwindSafe(|| {
+    world.report_panic(|world| {
+        let mut run = ScenarioRun { world, disks, settings, attempts: 0, slots_polled_at: 0 };
         run.configure();
         run.retry_until("fail to start", |run| run.world.leader().is_some() && run.is_converged());
         act(&mut run);
-    }));
-    if let Err(panic) = result {
-        world.observer.violation(format!("panic: {}", panic_text(&*panic)));
-    }
+    });
     world
 }
 

@@ -224,9 +224,8 @@ impl World {
     /// Also returns when the reads started. Waiting for a failing member makes the other responses
     /// stale, so those members are queried again.
     fn view(&mut self, members: &[MemberEntry]) -> (View, u64) {
-        let is_present = |member: &&MemberEntry| {
-            self.nodes[node_of_member(member)].identity.metadata.node_id == member.id
-        };
+        let is_present =
+            |member: &&MemberEntry| self.nodes[node_of_member(member)].id() == member.id;
         let mut nodes: Vec<usize> = members.iter().filter(is_present).map(node_of_member).collect();
         loop {
             let started_at = self.now;

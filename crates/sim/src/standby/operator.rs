@@ -280,9 +280,7 @@ impl ScenarioRun<'_> {
                         .bootstrapped_plans
                         .last()
                         .map(|plan| plan.source);
-                    run.exclude_endpoints(|world, node| {
-                        source == Some(world.nodes[node].identity.metadata.node_id)
-                    });
+                    run.exclude_endpoints(|world, node| source == Some(world.nodes[node].id()));
                 }
                 Err(
                     FailoverRejection::InDoubt(names)

@@ -443,7 +443,7 @@ mod tests {
             run.world.net.set_severed(3, 4, false);
 
             run.finish_failover();
-            assert!(run.world.event_counts.contains_key("abandoned source started"));
+            assert!(run.world.event_counts.get("abandoned source started") > 0);
         });
     }
 }

@@ -37,12 +37,7 @@ impl World {
             // Nor does it check the proposals of its followers.
             message.log_term = 0;
         }
-        let kind = message.msg_type as u64;
-        self.trace.add(
-            self.now,
-            &[trace::SEND, from as u64, message.to, kind, message.index, message.term],
-        );
-        self.record_handshake(from);
+        self.record_send(from, &message);
         let Some(to) = self.node_of(from, message.to) else {
             return self.maybe_report_unreachable(from, message.to);
         };
@@ -53,19 +48,24 @@ impl World {
         if !no_duplicates {
             self.net.record_for_replay(from, to, self.now, &envelope);
         }
-        let (arrival, duplicate_arrival) =
-            match self.net.send((from, to), self.now, &envelope, no_duplicates) {
-                Sent::Arrives { at: arrival, duplicate_at: duplicate_arrival } => {
-                    (arrival, duplicate_arrival)
+        match self.net.send((from, to), self.now, &envelope, no_duplicates) {
+            Sent::Arrives { at, duplicate_at } => {
+                if let Some(at) = duplicate_at {
+                    let envelope = envelope.clone();
+                    self.after(at - self.now, Action::Deliver { from, to, envelope });
                 }
-                Sent::Queued => return,
-                Sent::Lost => return self.maybe_report_unreachable(from, receiver),
-                Sent::Full => return self.report_unreachable(from, receiver),
-            };
-        if let Some(at) = duplicate_arrival {
-            self.after(at - self.now, Action::Deliver { from, to, envelope: envelope.clone() });
+                self.after(at - self.now, Action::Deliver { from, to, envelope });
+            }
+            Sent::Queued => {}
+            Sent::Lost => self.maybe_report_unreachable(from, receiver),
+            Sent::Full => self.send_event(from, Event::Unreachable(receiver)),
         }
-        self.after(arrival - self.now, Action::Deliver { from, to, envelope });
+    }
+
+    fn record_send(&mut self, from: usize, message: &Message) {
+        let Message { to, msg_type, index, term, .. } = *message;
+        self.trace.add(self.now, &[trace::SEND, from as u64, to, msg_type as u64, index, term]);
+        self.record_handshake(from);
     }
 
     /// Probes a link. A member that simulates etcd never does, and so never gives way.
@@ -116,12 +116,7 @@ impl World {
     }
 
     pub(super) fn send_snapshot(&mut self, from: usize, message: Message, database: Bytes) {
-        let kind = message.msg_type as u64;
-        self.trace.add(
-            self.now,
-            &[trace::SEND, from as u64, message.to, kind, message.index, message.term],
-        );
-        self.record_handshake(from);
+        self.record_send(from, &message);
         let receiver = message.to;
         let to = self.node_of(from, receiver);
         let time = to.and_then(|to| Some((to, self.net.stream(from, to, database.len())?)));
@@ -136,53 +131,35 @@ impl World {
 
     /// Aborts the snapshot transfers to and from a member, or all transfers.
     pub fn abort_transfers(&mut self, member_node: Option<usize>) {
-        let is_affected = |transfer: &SnapshotTransfer| {
+        let is_affected = |_: &u64, transfer: &mut SnapshotTransfer| {
             member_node.is_none_or(|node| transfer.from == node || transfer.to == node)
         };
-        let broken = self.snapshot_transfers.iter().filter(|(_, transfer)| is_affected(transfer));
-        let broken: Vec<u64> = broken.map(|(number, _)| *number).collect();
-        for number in broken {
-            let Some(transfer) = self.snapshot_transfers.remove(&number) else { continue };
+        let broken = Vec::from_iter(self.snapshot_transfers.extract_if(.., is_affected));
+        for (_, transfer) in broken {
             self.report_snapshot(transfer.from, transfer.message.to, SnapshotStatus::Failure);
         }
     }
 
     fn report_snapshot(&mut self, from: usize, to: u64, status: SnapshotStatus) {
-        if let Some(sender) = &mut self.nodes[from].process {
-            sender.send(Event::SnapshotSent { to, status });
-            self.schedule(from);
-        }
+        self.send_event(from, Event::SnapshotSent { to, status });
     }
 
     /// Reports some of the lost messages to the sender, since a transport does not notice all
     /// losses.
     fn maybe_report_unreachable(&mut self, from: usize, to: u64) {
         if self.nodes[from].process.is_some() && self.rng.chance(300_000) {
-            self.report_unreachable(from, to);
-        }
-    }
-
-    fn report_unreachable(&mut self, from: usize, to: u64) {
-        if let Some(process) = &mut self.nodes[from].process {
-            process.send(Event::Unreachable(to));
-            self.schedule(from);
+            self.send_event(from, Event::Unreachable(to));
         }
     }
 
     /// Lets most of the other members soon detect that connections to a member are refused.
     pub(crate) fn report_peer_down(&mut self, down_node: usize) {
-        let id = self.nodes[down_node].identity.metadata.node_id;
+        let id = self.nodes[down_node].id();
         for node in self.running() {
             if node != down_node && self.rng.chance(700_000) {
                 let delay = self.rng.between(MS, 200 * MS);
-                self.after(
-                    delay,
-                    Action::PeerDown {
-                        node,
-                        incarnation: self.nodes[node].incarnation,
-                        peer_id: id,
-                    },
-                );
+                let incarnation = self.nodes[node].incarnation;
+                self.after(delay, Action::PeerDown { node, incarnation, peer_id: id });
             }
         }
     }

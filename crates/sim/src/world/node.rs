@@ -50,7 +50,7 @@ pub(super) struct ClockOrigin {
 }
 
 /// A simulated machine, on which one member runs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Node {
     /// The member that runs here.
     pub identity: Identity,
@@ -130,41 +130,12 @@ impl Node {
     /// A node with an empty disk, on which nothing runs yet.
     #[must_use]
     pub fn new(identity: Identity) -> Self {
-        Self {
-            identity,
-            disk: MemDisk::new(),
-            process: None,
-            write_path: WritePath::default(),
-            lease_forwarding: LeaseForwarding::default(),
-            apply_delay: ApplyDelay::default(),
-            incarnation: 0,
-            paused_until: 0,
-            starved_until: 0,
-            stalled_stage: None,
-            loses_power_on_disk_error: false,
-            is_killed_on_disk_error: false,
-            is_tear_due: false,
-            clock_rate_ppm: 1_000_000,
-            clock_origin: ClockOrigin::default(),
-            disk_slowdown: 1,
-            inputs_in_fsync: 0,
-            is_restart_disabled: false,
-            is_corrupted: false,
-            is_emptied: false,
-            has_flipped_bit: false,
-            audits: None,
-            healing: HealingState::default(),
-            deployment: Deployment::default(),
-            standby: StandbyState::default(),
-            space: None,
-            reports_disk_full: false,
-            simulates_etcd: false,
-            backup: None,
-            clone_of: None,
-            is_stage_scheduled: [false; STAGES.len()],
-            outputs: VecDeque::new(),
-            failed_boots: 0,
-            disk_failures_at_start: 0,
-        }
+        Self { identity, clock_rate_ppm: 1_000_000, disk_slowdown: 1, ..Self::default() }
+    }
+
+    /// The ID of the member that runs here, or has last run.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.identity.metadata.node_id
     }
 }

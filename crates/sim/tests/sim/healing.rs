@@ -14,7 +14,7 @@ fn self_healing_is_deterministic() {
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
     }
-    assert!(reports.iter().any(|report| report.counts.contains_key("replacement member started")));
+    assert!(reports.iter().any(|report| report.counts.get("replacement member started") > 0));
     assert_eq!(reports[0].trace, reports[4].trace);
 }
 

@@ -42,7 +42,7 @@ fn bursts_are_served_at_the_lowest_and_the_highest_latency() {
         let plan = Plan { latency: Some(latency), ..Plan::quiet(&mut rng) };
         let report = run::run_plan(1, plan, rng, &options());
         assert!(report.violations.is_empty(), "{latency:?}: {:?}", report.violations);
-        assert_eq!(report.counts.get("served with high latency"), Some(&1));
+        assert_eq!(report.counts.get("served with high latency"), 1);
     }
 }
 
@@ -60,7 +60,7 @@ fn followers_with_little_memory_hold_their_leaders_back_under_faults() {
         plan.settings.log_bytes = Some(200);
         let report = run::run_plan(seed, plan, rng, &options());
         assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
-        pauses += report.counts.get("leader held back").unwrap_or(&0);
+        pauses += report.counts.get("leader held back");
     }
     assert!(pauses > 0);
 }

@@ -10,7 +10,7 @@ fn space_reclamation_is_deterministic() {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
     }
     for event in ["alarm cleared automatically", "put rejected by a quota"] {
-        assert!(reports.iter().any(|report| report.counts.contains_key(event)), "{event}");
+        assert!(reports.iter().any(|report| report.counts.get(event) > 0), "{event}");
     }
     assert_eq!(reports[0].trace, reports[8].trace);
 }
@@ -21,7 +21,7 @@ fn auto_free_makes_no_small_volume_scenario_worse() {
     let reports = [4, 8, 12, 16, 4].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
-        assert!(report.counts.keys().any(|name| name.starts_with("control run")));
+        assert!(report.counts.iter().any(|(name, _)| name.starts_with("control run")));
     }
     assert_eq!(reports[0].trace, reports[4].trace);
 }

@@ -11,7 +11,7 @@ fn a_cluster_survives_torn_membership_changes_and_snapshots() {
         for scenario in [Scenario::Changes, Scenario::Snapshots] {
             let report = scenario.run(seed, &crate::options_with("none"));
             assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
-            events.extend(report.counts.into_keys());
+            events.extend(report.counts.iter().map(|(name, _)| name));
         }
     }
     for event in

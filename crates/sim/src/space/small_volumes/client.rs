@@ -80,7 +80,7 @@ impl ScenarioRun<'_> {
     pub(super) fn read(&mut self) -> RequestOutcome {
         self.call(|run, node| {
             let id = run.world.next_request_id(node);
-            run.send_event(node, Event::Read { id });
+            run.world.send_event(node, Event::Read { id });
             run.await_response(id)
         })
     }
@@ -89,14 +89,7 @@ impl ScenarioRun<'_> {
     pub(super) fn raise_alarm(&mut self, node: usize, member_id: u64) {
         let id = self.world.next_request_id(node);
         let alarm = (member_id, pb::AlarmType::Nospace.into());
-        self.send_event(node, alarm_event(id, AlarmAction::Activate, alarm));
-    }
-
-    fn send_event(&mut self, node: usize, event: Event) {
-        if let Some(process) = &mut self.world.nodes[node].process {
-            process.send(event);
-        }
-        self.world.schedule(node);
+        self.world.send_event(node, alarm_event(id, AlarmAction::Activate, alarm));
     }
 
     fn call(&mut self, attempt: impl Fn(&mut Self, usize) -> RequestOutcome) -> RequestOutcome {

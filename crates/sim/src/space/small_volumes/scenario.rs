@@ -91,18 +91,13 @@ impl Scenario {
 
     /// A plan without faults or clients of its own.
     pub(super) fn plan(&self, rng: &mut Rng) -> Plan {
-        let mut plan = Plan::quiet(rng);
+        let mut plan = Plan::scripted(rng);
         plan.members = self.volumes.len();
-        plan.clients = 0;
-        plan.watchers = 0;
-        plan.max_clock_drift = 0;
         plan.admission_window = WINDOW;
         plan.weights.interval = 3600 * SECOND;
         let settings = &mut plan.settings;
-        settings.tick = Duration::from_millis(100);
         settings.election_ticks = 5;
         settings.pre_vote = true;
-        settings.quota = None;
         settings.segment_bytes = SEGMENT;
         // As in production, a snapshot follows about two segments, and the database takes space
         // only as it writes.
@@ -111,7 +106,6 @@ impl Scenario {
         settings.keep_files = 5;
         settings.catchup_entries = 5000;
         settings.cache_bytes = 4 << 20;
-        settings.log_bytes = None;
         settings.batch_limit = 1;
         settings.compaction_batch_limit = 8;
         settings.deletion_step_keys = None;
