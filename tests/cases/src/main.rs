@@ -115,7 +115,8 @@ impl CaseRunner {
         let reference = match &options.reference {
             Some(dir) => dir.clone(),
             None => {
-                tools.next_release()?;
+                // The server of etcd's next release.
+                tools.build("etcd38", "etcd38", ".")?;
                 if cases.iter().any(|case| case.has_name("moving") || case.has_name("upgrade")) {
                     tools.release("3.5.37")?;
                 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use harness::process::{self, LogFile, Process};
 use harness::server::{Member, Server};
-use harness::{Cluster, Outcome, run_parallel, wait_for};
+use harness::{Cluster, Outcome, Wait, run_parallel};
 use serde_json::Value;
 
 use super::Setup;
@@ -196,8 +196,7 @@ pub(super) fn wait_for_backup(tool: &Path, store: &Path) -> Result {
         let end = timeline["bases"][0]["last_time"].as_str()?.parse::<jiff::Timestamp>().ok()?;
         (end > now).then_some(())
     };
-    Ok(wait_for(TIMEOUT, Duration::from_millis(50), has_caught_up)
-        .ok_or("the follower does not catch up")?)
+    Ok(Wait::new(TIMEOUT).until("the follower to catch up", has_caught_up)?)
 }
 
 fn json(command: &mut Command) -> Result<Value> {

@@ -22,9 +22,8 @@ use harness::tools::Tools;
 use harness::{Outcome, run_parallel};
 
 use super::Setup;
+use super::scenario::{Cases, ensure};
 use corruption::CORRUPTIONS;
-
-type Cases = Vec<(String, Result<(), String>)>;
 
 /// The interval is small, so that a short run writes several snapshots.
 const FLAGS: &[&str] = &["--snapshot-count", "500"];
@@ -91,38 +90,28 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     // Two tasks run at the same time, because most of a step is waiting for the disk or for a
     // process to start.
     let finished = run_parallel(tasks, 2, |(name, task)| {
-        let started_at = Instant::now();
         let mut fixture = Fixture {
             tools,
             quorate,
             etcd: etcd.clone(),
             work: work.join(name.replace(' ', "-")),
-            cases: Vec::new(),
+            cases: Cases::new(setup.part, name),
         };
         if let Err(reason) = task(&mut fixture) {
-            fixture.cases.push(("not finished".to_owned(), Err(reason)));
+            fixture.cases.add("the rest", Err(reason));
         }
-        eprintln!("files: {name}: {:.1} s", started_at.elapsed().as_secs_f64());
         let _ = fs::remove_dir_all(&fixture.work);
-        (name, fixture.cases)
+        fixture.cases.results
     });
-    for (name, cases) in finished {
-        for (case, result) in cases {
-            outcome.case(&format!("{name}: {case}"), result);
-        }
+    for (case, result) in finished.into_iter().flatten() {
+        outcome.case(&case, result);
     }
     Ok(())
 }
 
 impl Fixture<'_> {
-    fn case(&mut self, name: &str, result: Result<(), String>) {
-        self.cases.push((name.to_owned(), result));
-    }
-
     fn expect_equal(&mut self, name: &str, got: &str, want: &str) {
-        let result =
-            if got == want { Ok(()) } else { Err(format!("\n    got  {got}\n    want {want}")) };
-        self.case(name, result);
+        self.cases.add(name, ensure(got == want, || format!("\n    got  {got}\n    want {want}")));
     }
 
     /// Lets the origin, ours, the real server, and ours again open the directory in turn. Each
@@ -150,7 +139,7 @@ impl Fixture<'_> {
                     &before,
                 );
                 let verified = self.writer(&server, "verify", &record, &[]);
-                self.case(&format!("acknowledged writes read {name}"), verified.map(drop));
+                self.cases.add(&format!("acknowledged writes read {name}"), verified.map(drop));
             }
             let seed = (seed + 1).to_string();
             let big = big.to_string();
@@ -163,14 +152,14 @@ impl Fixture<'_> {
                 }
             };
             let checked = self.check_db(&member.dir);
-            self.case(&format!("db left {name} passes bbolt's check"), checked.map(drop));
+            self.cases.add(&format!("db left {name} passes bbolt's check"), checked.map(drop));
             before = Some(content);
         }
         let server = Server::start(&etcd, &member, FLAGS)?;
         let want = before.unwrap_or_default();
         self.expect_equal("content opened by 3.7.5 at the end", &self.fingerprint(&server)?, &want);
         let verified = self.writer(&server, "verify", &record, &[]);
-        self.case("acknowledged writes read at the end", verified.map(drop));
+        self.cases.add("acknowledged writes read at the end", verified.map(drop));
         server.stop()
     }
 
@@ -255,11 +244,11 @@ impl Fixture<'_> {
                 .args(["snapshot", "restore", "--initial-cluster-token", "conformance"])
                 .arg(&file);
             let outcome = finish(restore_as(&mut restore, &restored, [&restored]));
-            self.case(&format!("{name}: etcdutl restores the snapshot"), outcome.map(drop));
+            self.cases.add(&format!("{name}: etcdutl restores the snapshot"), outcome.map(drop));
             let server = Server::start(to, &restored, FLAGS)?;
             self.expect_equal(&format!("{name}: content"), &self.hash(&server)?, &before);
             let verified = self.writer(&server, "verify", &record, &[]);
-            self.case(&format!("{name}: acknowledged writes"), verified.map(drop));
+            self.cases.add(&format!("{name}: acknowledged writes"), verified.map(drop));
             server.stop()?;
         }
         Ok(())
@@ -310,9 +299,9 @@ impl Fixture<'_> {
             };
             let is_stricter = fault.is_missed_by_etcd() && self.quorate != self.etcd;
             if !names_file {
-                self.case(name, Err("the refusal does not name the file".to_owned()));
+                self.cases.add(name, Err("the refusal does not name the file".to_owned()));
             } else if is_stricter && !results[0].starts_with("hash ") {
-                self.case(name, Err(format!("etcd {}, but is known to start", results[0])));
+                self.cases.add(name, Err(format!("etcd {}, but is known to start", results[0])));
             } else if fault.is_repaired_by_replay() && self.quorate != self.etcd {
                 self.expect_equal(name, &results[1], &intact);
             } else {

@@ -29,8 +29,9 @@ enum Kind {
 use Kind::{Go, Ours};
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let binaries =
-        Binaries { go: setup.tools.raftexample()?, quorate: setup.our_tool("raftexample")? };
+    let package = "go.etcd.io/etcd/v3/contrib/raftexample";
+    let go = setup.tools.build("raftexample", "raftexample", package)?;
+    let binaries = Binaries { go, quorate: setup.our_tool("raftexample")? };
     let work = setup.work;
     for kinds in [[Go, Go, Ours], [Go, Ours, Ours]] {
         let cluster = Cluster::new(&binaries, work.join(format!("{kinds:?}")))?;

@@ -42,7 +42,7 @@ const REQUESTS: [(&str, &str); 9] = [
 const PARENT: &str = "00000000000000aa";
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
-    let collector = &setup.tools.collector()?;
+    let collector = &setup.tools.build("observers", "collector", "./cmd/collector")?;
     let etcd = &setup.tools.bin("etcd");
     // The cases mostly wait for pauses between attempts.
     let results = run_parallel(CASES.iter().enumerate(), CASES.len(), |(number, (name, case))| {

@@ -223,7 +223,7 @@ impl FaultyCluster {
         request: &impl prost::Message,
     ) -> Result<A, String> {
         let response = grpc::call(self.root_address(member), method, request, CALL_TIMEOUT).await;
-        response.ok_or("no answer in time")?.map_err(|why| format!("/etcdserverpb.{method}: {why}"))
+        response.map_err(|why| format!("/etcdserverpb.{method}: {why}"))
     }
 
     /// The leader, once all members in `among` agree on it and it is one of them.

@@ -55,6 +55,7 @@ const ABSENCE: &str = "absence";
 const GAP: &str = "gap";
 const FLOOD: &str = "flood";
 const FULL_DISKS: &str = "all-disks-full";
+const FURTHER_TESTS: [&str; 5] = [RECORDED, GAP, FLOOD, ABSENCE, FULL_DISKS];
 /// The number of scenarios that run at the same time, because most of each is waiting.
 const PARALLELISM: usize = 2;
 /// The time after which a scenario has failed.
@@ -71,11 +72,8 @@ struct Options {
     kinds: Vec<Kind>,
     /// How clients and members connect, if it is not as the scenario says.
     security: Option<Security>,
-    recorded: bool,
-    gap: bool,
-    flood: bool,
-    absence: bool,
-    full_disks: bool,
+    /// Those of [`FURTHER_TESTS`] that run.
+    further_tests: Vec<&'static str>,
     /// For how many seconds all disks are full.
     seconds: u64,
     /// The default flags of the Helm chart; empty without `--chart`.
@@ -90,7 +88,15 @@ struct Options {
 
 impl Options {
     fn starts_members(&self) -> bool {
-        !self.kinds.is_empty() || self.gap || self.flood || self.absence || self.full_disks
+        !self.kinds.is_empty() || self.further_tests.iter().any(|name| *name != RECORDED)
+    }
+
+    /// Removes the directory of a test that has passed, or names it in the error.
+    fn conclude(&self, dir: &Path, result: Result<(), String>) -> Result<(), String> {
+        if result.is_ok() && !self.keep {
+            let _ = fs::remove_dir_all(dir);
+        }
+        result.map_err(|reason| format!("{reason} (see {})", dir.display()))
     }
 }
 
@@ -114,7 +120,8 @@ fn run(options: Options) -> Result<bool, String> {
 }
 
 fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
-    if options.recorded {
+    let runs = |name| options.further_tests.contains(&name);
+    if runs(RECORDED) {
         match recorded::check_all() {
             Ok(results) => {
                 results.into_iter().for_each(|(name, result)| outcome.case(&name, result))
@@ -134,16 +141,16 @@ fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
     lock.try_lock().map_err(|e| format!("is there another run? {}: {e}", work.display()))?;
     let _ = fs::remove_dir_all(&work);
     run_scenarios(options, &quorate, &work, outcome)?;
-    if options.gap {
+    if runs(GAP) {
         measure_gap(options, &quorate, &work.join(GAP), outcome);
     }
-    if options.flood {
+    if runs(FLOOD) {
         flood_both(options, &quorate, &work, outcome);
     }
-    if options.absence {
+    if runs(ABSENCE) {
         return_after_absence(options, &quorate, &work, outcome);
     }
-    if options.full_disks {
+    if runs(FULL_DISKS) {
         fill_all_disks(options, &quorate, &work.join(FULL_DISKS), outcome)?;
     }
     Ok(())
@@ -154,10 +161,7 @@ fn return_after_absence(options: &Options, quorate: &Path, work: &Path, outcome:
         let dir = work.join(name);
         let result = absence::run(quorate, &dir, absence)
             .map(|summary| println!("faults: {name}: {summary}"));
-        if result.is_ok() && !options.keep {
-            let _ = fs::remove_dir_all(&dir);
-        }
-        outcome.case(name, result.map_err(|reason| format!("{reason} (see {})", dir.display())));
+        outcome.case(name, options.conclude(&dir, result));
     }
 }
 
@@ -195,15 +199,11 @@ fn run_scenarios(
             println!("faults: {} {seconds:.0} s: {}", kind.name, summary(&report));
             check(&report)
         });
-        if result.is_ok() && !options.keep {
-            let _ = fs::remove_dir_all(&dir);
-        }
-        (kind.name, result)
+        let result = result.map_err(|reason| format!("{reason} (seed {})", options.seed));
+        (kind.name, options.conclude(&dir, result))
     };
     for (name, result) in run_parallel(kinds, PARALLELISM, run_one) {
-        let explain =
-            |reason| format!("{reason} (seed {}, see {})", options.seed, work.join(name).display());
-        outcome.case(name, result.map_err(explain));
+        outcome.case(name, result);
     }
     Ok(())
 }
@@ -234,10 +234,7 @@ fn flood_both(options: &Options, quorate: &Path, work: &Path, outcome: &mut Outc
         let dir = work.join(name);
         let result = flood::run(quorate, &options.chart_flags, &dir, disks)
             .map(|peaks| println!("faults: {name}: the members had at most {peaks:?} MiB"));
-        if result.is_ok() && !options.keep {
-            let _ = fs::remove_dir_all(&dir);
-        }
-        (name, result.map_err(|reason| format!("{reason} (see {})", dir.display())))
+        (name, options.conclude(&dir, result))
     };
     let both = [("flood-all-stall", Disks::All), ("flood-leader-stalls", Disks::Leader)];
     for (name, result) in run_parallel(both, PARALLELISM, run_one) {
@@ -273,18 +270,17 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
             Long("seconds") => options.seconds = args.value()?.parse()?,
             Long("seed") => options.seed = args.value()?.parse()?,
             Long("times") => options.times = args.value()?.parse()?,
-            Long("story") => match args.value()?.string()?.as_str() {
-                RECORDED => options.recorded = true,
-                ABSENCE => options.absence = true,
-                GAP => options.gap = true,
-                FLOOD => options.flood = true,
-                FULL_DISKS => options.full_disks = true,
-                name => options.kinds.push(find(name)?),
-            },
+            Long("story") => {
+                let name = args.value()?.string()?;
+                match FURTHER_TESTS.into_iter().find(|test| *test == name) {
+                    Some(test) => options.further_tests.push(test),
+                    None => options.kinds.push(find(&name)?),
+                }
+            }
             _ => return Err(arg.unexpected()),
         }
     }
-    if options.starts_members() || options.recorded {
+    if !options.kinds.is_empty() || !options.further_tests.is_empty() {
         return Ok(options);
     }
     if knobs::seed().is_some() {
@@ -292,25 +288,17 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
         options.kinds = KINDS.iter().copied().filter(|kind| !kind.overloads()).collect();
     } else {
         options.kinds = KINDS.to_vec();
-        options.recorded = true;
-        options.gap = true;
-        options.flood = true;
-        // It sets its own flags.
-        options.absence = options.chart_flags.is_empty();
-        options.full_disks = true;
+        options.further_tests = FURTHER_TESTS.into();
+        // That test sets its own flags.
+        options.further_tests.retain(|name| *name != ABSENCE || options.chart_flags.is_empty());
     }
     Ok(options)
 }
 
 fn find(name: &str) -> Result<Kind, String> {
-    let names: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
+    let names: Vec<&str> = KINDS.iter().map(|kind| kind.name).chain(FURTHER_TESTS).collect();
     let kind = KINDS.iter().find(|kind| kind.name == name);
-    kind.copied().ok_or_else(|| {
-        format!(
-            "no story {name}; there are {}, {RECORDED}, {GAP}, {FLOOD}, {ABSENCE}, {FULL_DISKS}",
-            names.join(", ")
-        )
-    })
+    kind.copied().ok_or_else(|| format!("no story {name}; there are {}", names.join(", ")))
 }
 
 /// The scenarios that can run on this machine, and the reasons why others can't.

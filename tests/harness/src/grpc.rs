@@ -125,16 +125,17 @@ impl Channel {
     }
 }
 
-/// Calls a method such as `KV/Put` on a new connection. After `timeout` the result is `None`.
+/// Calls a method such as `KV/Put` on a new connection. After `timeout` it counts as broken.
 pub async fn call<A: Message + Default>(
     address: Address,
     method: &str,
     request: &impl Message,
     timeout: Duration,
-) -> Option<Result<A, Failure>> {
+) -> Result<A, Failure> {
     let path = format!("/etcdserverpb.{method}");
     let call = async { Channel::connect_to(&address).await?.unary(&path, request).await };
-    tokio::time::timeout(timeout, Box::pin(call)).await.ok()
+    let response = tokio::time::timeout(timeout, Box::pin(call)).await;
+    response.map_err(|_| Failure::Broken(format!("no answer to {method} in {timeout:?}")))?
 }
 
 /// A put of a value of this size.

@@ -81,11 +81,6 @@ impl Tools {
         self.build_release(LAST_RELEASE, "etcd36-gofail", &["-tags=gofail"])
     }
 
-    /// Builds the server of etcd's next release, in the directory of the other binaries.
-    pub fn next_release(&self) -> Result<(), String> {
-        self.build("etcd38", "etcd38", ".").map(drop)
-    }
-
     /// Builds the servers of the releases in `.ci/releases.txt` from git's history. They go into
     /// the directory `quorate` below that of the other binaries, and have the names of their
     /// commits.
@@ -167,11 +162,6 @@ impl Tools {
         command
     }
 
-    /// Builds etcd's raftexample.
-    pub fn raftexample(&self) -> Result<PathBuf, String> {
-        self.build("raftexample", "raftexample", "go.etcd.io/etcd/v3/contrib/raftexample")
-    }
-
     /// Builds `bbolt`, `etcd-dump-db` and `etcd-dump-logs`, in the directory of the other binaries.
     /// The last two are those of etcd 3.6, from the same module as the benchmark tool.
     pub fn inspection_tools(&self) -> Result<(), String> {
@@ -180,26 +170,6 @@ impl Tools {
             self.build("benchmark", name, &format!("go.etcd.io/etcd/v3/tools/{name}"))?;
         }
         Ok(())
-    }
-
-    /// Builds the Go client of the soak test.
-    pub fn soak_client(&self) -> Result<PathBuf, String> {
-        self.build("go", "soakclient", "./cmd/soakclient")
-    }
-
-    /// Builds h2spec.
-    pub fn h2spec(&self) -> Result<PathBuf, String> {
-        self.build("http2", "h2spec", "github.com/summerwind/h2spec/cmd/h2spec")
-    }
-
-    /// Builds the client with grpc-go's interoperability cases.
-    pub fn interop(&self) -> Result<PathBuf, String> {
-        self.build("http2", "interop", "./cmd/interop")
-    }
-
-    /// Builds the binary around OpenTelemetry's receiver of traces.
-    pub fn collector(&self) -> Result<PathBuf, String> {
-        self.build("observers", "collector", "./cmd/collector")
     }
 
     /// The alert rules of etcd's `contrib/mixin`, as a rule file for Prometheus in JSON. They come
@@ -230,8 +200,8 @@ impl Tools {
         Ok(binary)
     }
 
-    /// Builds a Go program from a module in the sources, and returns its path.
-    fn build(&self, module: &str, name: &str, package: &str) -> Result<PathBuf, String> {
+    /// Builds a package of a Go module in the sources as the program `name`, and returns its path.
+    pub fn build(&self, module: &str, name: &str, package: &str) -> Result<PathBuf, String> {
         let binary = self.bin.join(name);
         go(&self.source.join(module), &["build"], &binary, package)?;
         Ok(binary)

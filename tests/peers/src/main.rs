@@ -47,6 +47,7 @@ fn main() -> ExitCode {
 /// # Errors
 /// If nothing can run on this machine.
 fn run() -> Result<bool, String> {
+    let started_at = Instant::now();
     let mut outcome = Outcome::default();
     let tools = tools::prepare(&mut outcome.skipped)?;
     let dir = tools.work.join("peers");
@@ -55,9 +56,7 @@ fn run() -> Result<bool, String> {
     if tools.has_35() {
         run_scenario(&tools, &dir.join("3.5.1"), &tools.bin35("etcd"), &mut outcome);
     }
-    outcome.print_skipped();
-    println!("peers: {} passed, {} failed", outcome.passed, outcome.failed);
-    Ok(outcome.success())
+    Ok(outcome.finish("peers", started_at))
 }
 
 fn run_scenario(tools: &Tools, dir: &Path, etcd: &Path, outcome: &mut Outcome) {
@@ -112,8 +111,7 @@ impl<'a> Scenario<'a> {
         let url = format!("http://127.0.0.1:{port}");
         let peers = format!("--peer-urls={url}");
         etcdctl(tools, &first, &["member", "add", "ours", "--learner", &peers])?;
-        let first_url = format!("http://127.0.0.1:{}", member.peer_port);
-        let our_member = RaftMember::join(&dir.join("ours"), port, &first_url)?;
+        let our_member = RaftMember::join(&dir.join("ours"), port, &member.peer_url())?;
         let mut scenario = Scenario { tools, first, our_member };
         steps.done("our member reads the members from etcd's page");
 
@@ -237,7 +235,7 @@ impl<'a> Scenario<'a> {
         steps: &mut Steps<'_>,
     ) -> Result<Server, String> {
         let member = Member::new(dir.join("n3"));
-        let url = format!("http://127.0.0.1:{}", member.peer_port);
+        let url = member.peer_url();
         let peers = format!("--peer-urls={url}");
         self.etcdctl_retried(&["member", "add", "n3", &peers])?;
         self.our_member
@@ -253,7 +251,7 @@ impl<'a> Scenario<'a> {
             return Err(format!("our member has applied {applied}: {status}"));
         }
         self.our_member.compact(&file, applied)?;
-        let first_url = format!("http://127.0.0.1:{}", self.first.member.peer_port);
+        let first_url = self.first.member.peer_url();
         let initial = format!("n1={first_url},ours={},n3={url}", self.our_member.url());
         let etcd = etcd.to_owned();
         let starting = std::thread::spawn(move || {

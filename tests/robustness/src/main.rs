@@ -107,15 +107,7 @@ fn run(options: Options) -> Result<bool, String> {
             outcome.case(&format!("round {round}"), Err("no such scenario".to_owned()));
         }
     }
-    outcome.print_skipped();
-    println!(
-        "robustness: {} passed, {} failed ({} rounds in {:.0} s)",
-        outcome.passed,
-        outcome.failed,
-        options.rounds,
-        started_at.elapsed().as_secs_f64()
-    );
-    Ok(outcome.success())
+    Ok(outcome.finish("robustness", started_at))
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {

@@ -5,7 +5,6 @@
 //! it. The process must exit with the exit code of a Go program that panics, and the member must
 //! come back. At the end all members must have the same data.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -75,7 +74,6 @@ const POINTS: [(&str, Trigger); 32] = [
 /// end.
 pub(crate) fn run(binary: &Path, work: &Path, outcome: &mut Outcome) -> Result<(), String> {
     let dir = work.join("points");
-    fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     let mut harness_cluster = FailpointCluster::start(binary, &dir)?;
     for (point, trigger) in POINTS {
         let result = harness_cluster.hit_failpoint(point, trigger);
@@ -204,8 +202,7 @@ impl FailpointCluster {
         request: &impl Message,
     ) -> Result<A, String> {
         let call = grpc::call(self.cluster.endpoint(member).into(), method, request, TIMEOUT);
-        let response = harness::runtime()?.block_on(call);
-        Ok(response.ok_or_else(|| format!("no answer to {method} in {TIMEOUT:?}"))??)
+        Ok(harness::runtime()?.block_on(call)?)
     }
 
     /// Writes a few keys, this many times in total.

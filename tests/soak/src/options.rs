@@ -96,7 +96,7 @@ impl Binaries {
         }
         let mut client = etcd.with_file_name("soakclient");
         if !client.exists() {
-            client = harness::tools::folders()?.soak_client()?;
+            client = harness::tools::folders()?.build("go", "soakclient", "./cmd/soakclient")?;
         }
         Ok(Self { etcd, etcdutl, client })
     }

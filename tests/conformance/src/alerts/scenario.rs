@@ -209,9 +209,7 @@ impl Scenario {
         request: &impl Message,
     ) -> std::result::Result<A, Failure> {
         let call = grpc::call(self.cluster.endpoint(member).into(), method, request, TIMEOUT);
-        self.runtime
-            .block_on(call)
-            .ok_or_else(|| Failure::Broken(format!("no answer to {method}")))?
+        self.runtime.block_on(call)
     }
 
     /// Retries a call until it succeeds.

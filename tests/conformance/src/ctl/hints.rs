@@ -3,17 +3,17 @@
 
 use std::fs;
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use harness::Outcome;
 use harness::server::{Member, Server, initial_cluster};
+use harness::{Outcome, Wait};
 
 use super::run_at_terminal;
+use crate::scenario::ensure;
 
 /// How long a hint may take to be right. A member may not listen yet, and a probe gives up early on
 /// a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(20);
+const WAIT: Wait = Wait::new(Duration::from_secs(20)).every(Duration::from_millis(100));
 
 pub(super) fn run(
     server: &Path,
@@ -65,15 +65,9 @@ pub(super) fn run(
 }
 
 fn wait_for_hint(line: &str, work: &Path, expected: &str) -> Result<(), String> {
-    let started_at = Instant::now();
-    loop {
+    WAIT.until(&format!("a hint with {expected:?}"), || {
         let text = run_at_terminal(line, work, "")?.text();
-        if text.split_once("Hint: ").is_some_and(|(_, hint)| hint.contains(expected)) {
-            return Ok(());
-        }
-        if started_at.elapsed() > TIMEOUT {
-            return Err(format!("no hint with {expected:?} in {text:?}"));
-        }
-        thread::sleep(Duration::from_millis(100));
-    }
+        let hint = text.split_once("Hint: ");
+        ensure(hint.is_some_and(|(_, hint)| hint.contains(expected)), || format!("{text:?}"))
+    })
 }

@@ -38,7 +38,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let path = tools.source.join("http2/dropped.txt");
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     let mut dropped = parse_dropped(&text)?;
-    let binary = tools.h2spec()?;
+    let binary = tools.build("http2", "h2spec", "github.com/summerwind/h2spec/cmd/h2spec")?;
     let member = Member::new(work.join("h2spec"));
     // With the default there is no limit of streams that a case could exceed.
     let server = Server::start(quorate, &member, &["--max-concurrent-streams", "64"])?;

@@ -14,7 +14,7 @@ use crate::Setup;
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let client = setup.tools.interop()?;
+    let client = setup.tools.build("http2", "interop", "./cmd/interop")?;
     // With any test among its targets, cargo chooses the features of the tests' build, so only the
     // crates from `api` on are compiled again.
     let quorate = harness::server_with("interop", &["--test", "url"], "debug")?;
