@@ -27,6 +27,13 @@ pub(crate) use docs::{links, prose};
 pub(crate) use manual::resolve;
 use source::Source;
 
+/// The files that are checked have one of these extensions, or one of these names.
+const TEXT_EXTENSIONS: [&str; 17] = [
+    "rs", "toml", "md", "proto", "go", "sh", "py", "js", "java", "txt", "yml", "yaml", "tpl",
+    "env", "service", "json", "html",
+];
+const TEXT_NAMES: [&str; 6] = ["run", "lint", "floor", "markdown", "release", "Containerfile"];
+
 /// A violation of a rule.
 #[derive(Debug)]
 pub(crate) struct Finding {
@@ -152,30 +159,10 @@ fn collect(root: &Path, dir: &Path, texts: &mut Vec<Text>) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a file is checked.
 fn is_text(name: &str) -> bool {
-    let extension = name.rsplit_once('.').map(|(_, extension)| extension);
-    match extension {
-        Some(extension) => matches!(
-            extension,
-            "rs" | "toml"
-                | "md"
-                | "proto"
-                | "go"
-                | "sh"
-                | "py"
-                | "js"
-                | "java"
-                | "txt"
-                | "yml"
-                | "yaml"
-                | "tpl"
-                | "env"
-                | "service"
-                | "json"
-                | "html"
-        ),
-        None => matches!(name, "run" | "lint" | "floor" | "markdown" | "release" | "Containerfile"),
+    match name.rsplit_once('.') {
+        Some((_, extension)) => TEXT_EXTENSIONS.contains(&extension),
+        None => TEXT_NAMES.contains(&name),
     }
 }
 

@@ -158,15 +158,11 @@ fn is_item(span: &str) -> bool {
 /// The numbered lines of a page that are not in a block of code.
 pub(crate) fn prose(page: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut is_block = false;
-    let mut lines = Vec::new();
-    for (number, line) in (1..).zip(page.lines()) {
-        if line.trim_start().starts_with("```") {
-            is_block = !is_block;
-        } else if !is_block {
-            lines.push((number, line));
-        }
-    }
-    lines.into_iter()
+    (1..).zip(page.lines()).filter(move |(_, line)| {
+        let is_fence = line.trim_start().starts_with("```");
+        is_block ^= is_fence;
+        !is_fence && !is_block
+    })
 }
 
 /// The texts between backticks.
