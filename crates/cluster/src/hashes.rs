@@ -6,6 +6,8 @@
 
 use std::cmp::Reverse;
 
+use api::etcdserverpb::HashKvResponse;
+
 /// The revision that requests a hash of all of a member's revisions.
 pub const NEWEST: i64 = 0;
 
@@ -38,6 +40,23 @@ pub struct Hash {
 }
 
 impl Hash {
+    /// The hash in the response to a request with the revision `requested`.
+    #[must_use]
+    pub fn from_response(requested: i64, response: &HashKvResponse) -> Self {
+        Self {
+            value: response.hash,
+            compact_revision: response.compact_revision,
+            revision: hashed_revision(requested, response.header.unwrap_or_default().revision),
+        }
+    }
+
+    /// This hash with a `compact_revision` of 0 if there was no compaction, for which a store
+    /// reports -1 or 0.
+    #[must_use]
+    pub fn normalized(self) -> Self {
+        Self { compact_revision: self.compact_revision.max(0), ..self }
+    }
+
     /// The revisions that the hash covers: from the last compaction to its own.
     #[must_use]
     pub fn range(self) -> (i64, i64) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::etcdserverpb::{HashKvRequest, HashKvResponse};
 use api::service::Rpc;
 use client::relay::{Relay, Retry};
-use cluster::hashes::{Hash, NEWEST, hashed_revision, tally};
+use cluster::hashes::{Hash, NEWEST, tally};
 use prost::Message;
 use tokio::time::timeout;
 use tracing::warn;
@@ -140,16 +140,13 @@ async fn request_hash(member: &Member, revision: i64) -> Result<(u64, Hash)> {
     let call = Box::pin(relay.unary(Rpc::MaintenanceHashKv, Retry::IfUnsent, request));
     let response = timeout(STALL_TIMEOUT, call).await.map_err(|_| stalled())?;
     let response = HashKvResponse::decode(response.map_err(client::Error::from)?).ok();
-    let header = response.as_ref().and_then(|response| response.header);
-    let (response, header) = match (response, header) {
-        (Some(response), Some(header)) if header.cluster_id == member.probe.cluster => {
-            (response, header)
-        }
-        _ => return Err(client::Error::Unexpected("a hash of another cluster").into()),
-    };
-    let revision = hashed_revision(revision, header.revision);
-    let hash = Hash { value: response.hash, compact_revision: response.compact_revision, revision };
-    Ok((header.member_id, hash))
+    if let Some(response) = response
+        && let Some(header) = response.header
+        && header.cluster_id == member.probe.cluster
+    {
+        return Ok((header.member_id, Hash::from_response(revision, &response)));
+    }
+    Err(client::Error::Unexpected("a hash of another cluster").into())
 }
 
 /// The members that a quick hash check finds to differ from the majority. A session would read its

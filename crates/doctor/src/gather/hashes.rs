@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use client::{Client, EtcdError};
-use cluster::hashes::{Hash, NEWEST, hashed_revision, revision_to_ask};
+use cluster::hashes::{Hash, NEWEST, revision_to_ask};
 
 use crate::state::{
     Failure, Hashes, LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, Observation, is_fenced,
@@ -87,12 +87,9 @@ async fn fetch_sequentially(
 ) -> Vec<client::Result<Hash>> {
     let mut responses = Vec::new();
     for (_, observation) in targets {
-        responses.push(client.hash_kv(&observation.url, revision).await.map(|response| Hash {
-            value: response.hash,
-            // A store that was never compacted reports -1 or 0.
-            compact_revision: response.compact_revision.max(0),
-            revision: hashed_revision(revision, response.header.unwrap_or_default().revision),
-        }));
+        let response = client.hash_kv(&observation.url, revision).await;
+        let hash = response.map(|response| Hash::from_response(revision, &response));
+        responses.push(hash.map(Hash::normalized));
     }
     responses
 }

@@ -96,9 +96,7 @@ async fn check_replica(
             Err(error) => return HashResult::Unknown(hash_error_message(other, &error)),
         }
     };
-    // A store that was never compacted reports -1 or 0.
-    let [actual, expected] = [actual, expected]
-        .map(|hash| Hash { compact_revision: hash.compact_revision.max(0), ..hash });
+    let [actual, expected] = [actual, expected].map(Hash::normalized);
     if actual == expected {
         HashResult::Equal
     } else if !actual.is_comparable(expected) {

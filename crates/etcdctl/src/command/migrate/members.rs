@@ -9,7 +9,6 @@ use client::maintenance::StatusResponse;
 use client::{Client, EtcdError};
 pub(super) use cluster::SHADOW_NAME;
 use cluster::Version;
-use cluster::hashes::hashed_revision;
 use cluster::releases::{Condition, oldest_safe};
 use metrics::Readings;
 
@@ -238,11 +237,7 @@ impl Replica for Node {
             reason = self.wait_until_unreachable() => return Err(HashError::Failed(reason)),
         };
         match response {
-            Ok(response) => Ok(Hash {
-                value: response.hash,
-                revision: hashed_revision(revision, response.header.unwrap_or_default().revision),
-                compact_revision: response.compact_revision,
-            }),
+            Ok(response) => Ok(Hash::from_response(revision, &response)),
             Err(error) if error.is(EtcdError::Compacted) => Err(HashError::Compacted),
             Err(error) if error.is(EtcdError::FutureRev) => Err(HashError::FutureRevision),
             Err(error) => Err(HashError::Failed(explain_error(&error))),
