@@ -108,6 +108,10 @@ impl<'a> Cluster<'a> {
         self.members.iter().filter(|member| !member.entry.is_learner)
     }
 
+    fn reachable_voters(&self) -> impl Iterator<Item = Node<'a>> {
+        self.reachable.iter().copied().filter(|node| !node.member.entry.is_learner)
+    }
+
     /// A learner that may be meant to vote: it is not a shadow, and not known to be a standby.
     fn promotable_learner(&self) -> Option<&'a Member> {
         self.members.iter().find(|member| {
@@ -124,8 +128,7 @@ impl<'a> Cluster<'a> {
 
     /// The voter with the highest applied index.
     fn most_applied(&self) -> Option<Node<'a>> {
-        let voters = self.reachable.iter().filter(|node| !node.member.entry.is_learner);
-        voters.max_by_key(|node| node.last.status.raft_applied_index).copied()
+        self.reachable_voters().max_by_key(|node| node.last.status.raft_applied_index)
     }
 
     /// An `etcdctl` command for the cluster as a whole.
@@ -135,14 +138,13 @@ impl<'a> Cluster<'a> {
 
     /// Like [`Self::command`], for a time when the members with these IDs have been removed.
     fn command_without(&self, ids: &BTreeSet<u64>, args: &str) -> String {
-        let mut voters = self.reachable.iter().filter(|node| !node.member.entry.is_learner);
-        let other = voters.find(|node| !ids.contains(&node.member.entry.id));
+        let other = self.reachable_voters().find(|node| !ids.contains(&node.member.entry.id));
         other.map_or_else(|| self.command(args), |node| node.command(args))
     }
 
     /// Whether the voters that answer keep their quorum if one of them stops.
     fn can_spare_a_voter(&self) -> bool {
-        let answering = self.voters().filter(|voter| voter.observation.is_ok()).count();
+        let answering = self.reachable_voters().count();
         cluster::is_majority(answering.saturating_sub(1), self.voters().count())
     }
 
@@ -165,7 +167,7 @@ impl<'a> Cluster<'a> {
     fn replacement_steps(&self, member: &Member) -> Vec<String> {
         let target = self.reachable.iter().find(|node| node.member.entry.id == member.entry.id);
         let save_command = target.map(|node| {
-            if member.observation.as_ref().is_ok_and(crate::state::is_outvoted) {
+            if member.is_outvoted() {
                 return "# It gives no snapshot, so copy its data directory once it has exited."
                     .to_owned();
             }
@@ -180,18 +182,12 @@ impl<'a> Cluster<'a> {
             steps.push(remedy);
             return steps;
         }
-        if self
-            .reachable
-            .windows(2)
-            .any(|pair| pair[0].last.status.version != pair[1].last.status.version)
-        {
+        if !all_equal(self.reachable.iter().map(|node| &node.last.status.version)) {
             steps.push("# The members run different releases, so the majority proves nothing. Follow the section 'When members differ' in docs/migrate/rolling.md.".to_owned());
             return steps;
         }
-        let other_voter = self
-            .reachable
-            .iter()
-            .find(|node| node.member.entry.id != member.entry.id && !node.member.entry.is_learner);
+        let other_voter =
+            self.reachable_voters().find(|node| node.member.entry.id != member.entry.id);
         let Some(other_voter) = other_voter else {
             return vec![
                 "# No other voter answers. Restore a snapshot with etcdutl snapshot restore."
@@ -227,6 +223,10 @@ impl<'a> Cluster<'a> {
         ]);
         steps
     }
+}
+
+fn all_equal(mut values: impl Iterator<Item: PartialEq>) -> bool {
+    values.next().is_none_or(|first| values.all(|value| value == first))
 }
 
 /// An `etcdctl` command for these endpoints. It uses environment variables instead of global flags,

@@ -78,18 +78,6 @@ pub(crate) fn is_fenced(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
 }
 
-/// Whether a member has stopped serving, because a majority contradicts its data.
-pub(crate) fn is_outvoted(observation: &Observation) -> bool {
-    let metrics = observation.last.metrics.as_ref();
-    metrics.is_ok_and(|metrics| metrics.number("etcd_server_data_outvoted") == Some(1))
-}
-
-/// Whether a member serves no keys, because the voters differ and no majority decides.
-pub(crate) fn is_disputed(observation: &Observation) -> bool {
-    let metrics = observation.last.metrics.as_ref();
-    metrics.is_ok_and(|metrics| metrics.number("etcd_server_data_disputed") == Some(1))
-}
-
 /// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an ID of 0.
 #[must_use]
 pub fn parse_alarm(error: &str) -> Option<(&str, u64)> {
@@ -138,6 +126,20 @@ impl Member {
             name => name.to_owned(),
         }
     }
+
+    /// Whether it has stopped serving, because a majority contradicts its data.
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.number("etcd_server_data_outvoted") == Some(1)
+    }
+
+    /// Whether it serves no keys, because the voters differ and no majority decides.
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.number("etcd_server_data_disputed") == Some(1)
+    }
+
+    fn number(&self, name: &str) -> Option<i64> {
+        self.observation.as_ref().ok()?.last.number(name)
+    }
 }
 
 /// Two samples of a member. All members' first samples complete before any second sample begins.
@@ -164,6 +166,16 @@ pub(crate) struct Sample {
 impl Sample {
     pub(crate) fn revision(&self) -> i64 {
         self.status.header.unwrap_or_default().revision
+    }
+
+    /// The value of a metric, if there are metrics and they have it.
+    pub(crate) fn number(&self, name: &str) -> Option<i64> {
+        self.metrics.as_ref().ok()?.number(name)
+    }
+
+    /// Whether the member runs quorate, if its metrics tell.
+    pub(crate) fn is_quorate(&self) -> Option<bool> {
+        self.metrics.as_ref().ok()?.is_quorate()
     }
 }
 

@@ -214,8 +214,7 @@ pub(super) fn quorum(cluster: &Cluster<'_>, results: &mut CheckResults) {
         .iter()
         .filter_map(|node| Some((*node, no_quorum_reason(*node, results)?)))
         .collect();
-    let reachable_voters =
-        cluster.reachable.iter().filter(|node| !node.member.entry.is_learner).count();
+    let reachable_voters = cluster.reachable_voters().count();
     let isolated_voters = isolated.iter().filter(|(node, _)| !node.member.entry.is_learner).count();
     if reachable_voters > 0 && isolated_voters == reachable_voters {
         let voter_count = cluster.voters().count();

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::hashes::majority;
+use cluster::is_majority;
 
-use super::{CheckResults, Cluster, Node, space};
+use super::{CheckResults, Cluster, Node, all_equal, space};
 use crate::Severity::{Critical, Warning};
 use crate::alarm_cause;
-use crate::state::{Hashes, is_disputed, is_outvoted, parse_alarm};
+use crate::state::{Hashes, Member, parse_alarm};
 
 /// The status error that the quorum check reports.
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -25,7 +26,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 None => errors.push(error.clone()),
             }
         }
-        if node.member.observation.as_ref().is_ok_and(is_outvoted) {
+        if node.member.is_outvoted() {
             results.add_finding(
                 Critical,
                 format!("{} has stopped serving, because its data is wrong", node.name()),
@@ -33,7 +34,7 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 cluster.replacement_steps(node.member),
             );
         }
-        if is_disputed(node.observation) {
+        if node.member.is_disputed() {
             tie_evidence.extend(errors.drain(..).map(|error| format!("{}: {error}", node.name())));
         }
         corrupted_pages(cluster, *node, &mut errors, results);
@@ -84,8 +85,8 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// Reports the members that serve no keys until a further voter or the operator decides.
 fn tie(cluster: &Cluster<'_>, evidence: Vec<String>, results: &mut CheckResults) {
-    let stopped = cluster.reachable.iter().filter(|node| is_disputed(node.observation));
-    let names: Vec<_> = stopped.map(|node| node.name()).collect();
+    let stopped = cluster.members.iter().filter(|member| member.is_disputed());
+    let names: Vec<_> = stopped.map(Member::name).collect();
     if names.is_empty() {
         return;
     }
@@ -105,7 +106,7 @@ fn tie(cluster: &Cluster<'_>, evidence: Vec<String>, results: &mut CheckResults)
         "# If no voter can decide, save and compare the data, as docs/incidents/corruption.md#decide-a-tie says:"
             .to_owned(),
     );
-    let voters = || cluster.reachable.iter().filter(|node| !node.member.entry.is_learner);
+    let voters = || cluster.reachable_voters();
     steps.extend(
         voters().map(|node| node.command(&format!("snapshot save {:x}.db", node.member.entry.id))),
     );
@@ -142,18 +143,11 @@ fn corrupted_pages(
     errors: &mut Vec<String>,
     results: &mut CheckResults,
 ) {
-    let metric = |name| node.last.metrics.as_ref().ok()?.number(name);
-    if let Some(pages @ 1..) = metric(CORRUPTED_PAGES_METRIC) {
-        let healthy_voters = cluster.reachable.iter().filter(|other| {
-            let corrupted_count = other
-                .last
-                .metrics
-                .as_ref()
-                .ok()
-                .and_then(|metrics| metrics.number(CORRUPTED_PAGES_METRIC));
-            !other.member.entry.is_learner && corrupted_count.unwrap_or(0) == 0
-        });
-        let last_resort = match healthy_voters.count() > cluster.voters().count() / 2 {
+    if let Some(pages @ 1..) = node.last.number(CORRUPTED_PAGES_METRIC) {
+        let is_healthy =
+            |voter: &Node<'_>| voter.last.number(CORRUPTED_PAGES_METRIC).unwrap_or(0) == 0;
+        let healthy_voters = cluster.reachable_voters().filter(is_healthy).count();
+        let last_resort = match is_majority(healthy_voters, cluster.voters().count()) {
             true => format!("# If that fails, replace {}, as docs/operate/members.md#replace-a-member says.", node.name()),
             false => "# If that fails, stop it and run etcdutl backup repair, or see docs/incidents/corruption.md#repair. Remove no member: too few sound ones would be left.".to_owned(),
         };
@@ -168,7 +162,7 @@ fn corrupted_pages(
             ],
         );
     }
-    if metric("etcd_server_scrub_db_sealed") == Some(0) {
+    if node.last.number("etcd_server_scrub_db_sealed") == Some(0) {
         results.add_finding(
             Warning,
             format!("the database of {} has no checksums", node.name()),
@@ -237,20 +231,19 @@ fn report_difference<T: PartialEq>(
     evidence: impl Iterator<Item = String>,
     results: &mut CheckResults,
 ) -> bool {
-    if values.windows(2).all(|pair| matches!(pair, [(_, left), (_, right)] if left == right)) {
+    if all_equal(values.iter().map(|(_, value)| value)) {
         return false;
     }
     let is_voter = |id: u64| cluster.voters().any(|voter| voter.entry.id == id);
     let votes = values.iter().filter(|(id, _)| is_voter(*id)).map(|(id, value)| (*id, value));
     let Some(majority_value) = majority(votes, cluster.voters().count()) else {
         let is_stopped = |id: u64| {
-            let member = cluster.members.iter().find(|member| member.entry.id == id);
-            member.is_some_and(|member| member.observation.as_ref().is_ok_and(is_outvoted))
+            cluster.members.iter().any(|member| member.entry.id == id && member.is_outvoted())
         };
         let mut serving = values.iter().filter(|(id, _)| !is_stopped(*id)).map(|(_, value)| value);
         // The check of the alarms has the steps for members that have stopped serving.
         if serving.next().is_some_and(|first| serving.all(|value| value == first))
-            || cluster.reachable.iter().any(|node| is_disputed(node.observation))
+            || cluster.members.iter().any(Member::is_disputed)
         {
             results.fail("the members have different data, and some have stopped serving");
             return true;

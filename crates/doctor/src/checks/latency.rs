@@ -80,9 +80,8 @@ pub(super) fn disk(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// A voter whose metrics show no slow disk.
 fn fast_voter<'a>(cluster: &Cluster<'a>, results: &mut CheckResults) -> Option<Node<'a>> {
-    cluster.reachable.iter().copied().find(|node| {
-        !node.member.entry.is_learner
-            && node.last.metrics.is_ok()
+    cluster.reachable_voters().find(|node| {
+        node.last.metrics.is_ok()
             && DISK_OPERATIONS
                 .iter()
                 .all(|operation| check_latency(*node, operation, results).is_none())
@@ -92,8 +91,8 @@ fn fast_voter<'a>(cluster: &Cluster<'a>, results: &mut CheckResults) -> Option<N
 /// Warns only while lines are being dropped, because the counter stays until a restart. etcd has no
 /// such metric.
 fn dropped_log_lines(node: Node<'_>, results: &mut CheckResults) {
-    let [first, last] = [&node.first, &node.last]
-        .map(|sample| sample.metrics.as_ref().ok()?.number("etcd_log_dropped_lines_total"));
+    let [first, last] =
+        [&node.first, &node.last].map(|sample| sample.number("etcd_log_dropped_lines_total"));
     let Some(dropped @ 1..) = last else { return };
     results.add_finding(
         if first.unwrap_or(dropped) < dropped { Warning } else { Info },

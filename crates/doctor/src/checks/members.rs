@@ -35,8 +35,8 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
             );
         } else if member.entry.is_learner
             && standby::is_standby(member) != Some(true)
-            && !member.observation.as_ref().is_ok_and(crate::state::is_outvoted)
-            && !member.observation.as_ref().is_ok_and(crate::state::is_disputed)
+            && !member.is_outvoted()
+            && !member.is_disputed()
         {
             let promotion = cluster.command(&format!("member promote {id:x}"));
             let remedy = match standby::is_standby(member) {
@@ -85,8 +85,7 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// restart shows that it was removed since.
 fn forced_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for node in &cluster.reachable {
-        let acts_once =
-            node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(true));
+        let acts_once = node.last.is_quorate() == Some(true);
         if !acts_once && cluster.state.forced_by_flag.contains(&node.member.entry.id) {
             let name = node.name();
             results.add_finding(

@@ -3,7 +3,7 @@
 use metrics::Readings;
 use metrics::quotas::{PrefixQuota, Quotas};
 
-use super::{CheckResults, Cluster, Node};
+use super::{CheckResults, Cluster, Node, all_equal};
 use crate::Severity::{Critical, Info, Warning};
 use crate::text::{format_duration, prefix_usage, size};
 
@@ -24,10 +24,7 @@ fn check_prefix_quotas(scrapes: &[(Node<'_>, &Readings)], results: &mut CheckRes
     let quotas_by_member: Vec<_> =
         scrapes.iter().map(|(node, metrics)| (node, Quotas::read(metrics.samples()))).collect();
     let checksum = |quotas: &Option<Quotas>| quotas.as_ref().map(|quotas| quotas.rules_checksum);
-    if quotas_by_member
-        .windows(2)
-        .any(|pair| matches!(pair, [(_, left), (_, right)] if checksum(left) != checksum(right)))
-    {
+    if !all_equal(quotas_by_member.iter().map(|(_, quotas)| checksum(quotas))) {
         results.add_finding(
             Warning,
             "the members have different quotas by prefix, and each refuses only the writes sent to it",
@@ -74,10 +71,7 @@ pub(super) fn retention(metrics: &Readings) -> Option<i64> {
 }
 
 fn check_retentions(scrapes: &[(Node<'_>, &Readings)], results: &mut CheckResults) {
-    if scrapes
-        .windows(2)
-        .all(|pair| matches!(pair, [(_, left), (_, right)] if retention(left) == retention(right)))
-    {
+    if all_equal(scrapes.iter().map(|(_, metrics)| retention(metrics))) {
         return;
     }
     results.add_finding(
@@ -90,26 +84,14 @@ fn check_retentions(scrapes: &[(Node<'_>, &Readings)], results: &mut CheckResult
     );
 }
 
-/// A member's disk space, in bytes.
-struct DiskSpace {
-    available: i64,
-    needed: i64,
-}
-
-/// Returns the member's disk space if it is running low.
-fn low_disk_space(metrics: &Readings) -> Option<DiskSpace> {
-    let available = metrics.number("etcd_server_auto_free_disk_available_bytes")?;
-    let needed = metrics.number("etcd_server_auto_free_disk_needed_bytes")?;
+fn check_defrag_space(node: Node<'_>, metrics: &Readings, results: &mut CheckResults) {
     // A defragmentation takes that space for a while.
     let is_defragmenting = metrics.number("etcd_disk_defrag_inflight") == Some(1);
-    if is_defragmenting || available >= needed.saturating_add(needed / 2) {
-        return None;
-    }
-    Some(DiskSpace { available, needed })
-}
-
-fn check_defrag_space(node: Node<'_>, metrics: &Readings, results: &mut CheckResults) {
-    if let Some(DiskSpace { available, needed }) = low_disk_space(metrics) {
+    if let Some(available) = metrics.number("etcd_server_auto_free_disk_available_bytes")
+        && let Some(needed) = metrics.number("etcd_server_auto_free_disk_needed_bytes")
+        && available < needed.saturating_add(needed / 2)
+        && !is_defragmenting
+    {
         results.add_finding(
             if available < needed { Critical } else { Warning },
             format!("the disk of {} has little room for a defragmentation", node.name()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{CheckResults, Cluster, Node};
+use super::{CheckResults, Cluster, Node, all_equal};
 use crate::Severity::{Critical, Info, Warning};
 use crate::state::{Review, SharedSetting};
 
@@ -30,7 +30,7 @@ pub(super) fn differences(cluster: &Cluster<'_>, results: &mut CheckResults) {
         }
     }
     for (name, settings) in by_name {
-        if settings.windows(2).all(|pair| matches!(pair, [(_, a), (_, b)] if a.value == b.value)) {
+        if all_equal(settings.iter().map(|(_, setting)| &setting.value)) {
             continue;
         }
         let must_agree = settings.iter().any(|(_, setting)| setting.must_agree);

@@ -61,8 +61,7 @@ pub(super) fn describe_db_size(node: Node<'_>) -> String {
 }
 
 fn defrag_remedy(node: Node<'_>) -> String {
-    let is_etcd =
-        node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(false));
+    let is_etcd = node.last.is_quorate() == Some(false);
     if is_etcd && node.member.entry.is_learner {
         return format!(
             "# A learner of etcd refuses to defragment. Stop {}, run etcdutl defrag --data-dir DATA-DIR there, and start it again.",
@@ -323,10 +322,9 @@ pub(super) fn compaction(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// The seconds since the last compaction, or since startup if there was none after it. etcd 3.4
 /// reports only the latter.
 fn time_without_compaction(node: Node<'_>, uptime: i64, now: i64) -> Option<i64> {
-    let metrics = node.last.metrics.as_ref().ok()?;
     let compaction_count =
-        metrics.number("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count");
-    match metrics.number("etcd_debugging_mvcc_db_compaction_last") {
+        node.last.number("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count");
+    match node.last.number("etcd_debugging_mvcc_db_compaction_last") {
         Some(last_compacted_at @ 1..) => Some(now.saturating_sub(last_compacted_at)),
         _ if compaction_count == Some(0) => Some(uptime),
         _ => None,

@@ -113,11 +113,10 @@ fn shortage(node: Node<'_>) -> Option<Shortage> {
 /// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can
 /// say that there are none.
 fn lag_revisions(cluster: &Cluster<'_>, node: Node<'_>) -> Option<i64> {
-    let revision = |node: Node<'_>| node.last.status.header.map_or(0, |header| header.revision);
     if let Some(voter) = cluster.most_applied()
-        && revision(voter) > revision(node)
+        && voter.last.revision() > node.last.revision()
     {
-        return Some(revision(voter).saturating_sub(revision(node)));
+        return Some(voter.last.revision().saturating_sub(node.last.revision()));
     }
     value(node, LAG_REVISIONS_METRIC).map(|count| count as i64)
 }

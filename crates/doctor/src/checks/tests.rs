@@ -106,11 +106,20 @@ fn member(state: &mut ClusterState, id: usize) -> &mut Member {
     &mut state.members.as_mut().expect("listed")[id - 1]
 }
 
+fn observation(state: &mut ClusterState, id: usize) -> &mut Observation {
+    member(state, id).observation.as_mut().expect("observed")
+}
+
 /// A cluster state in which the observation of the third member is changed.
 fn with_third_member(change: impl FnOnce(&mut Observation)) -> ClusterState {
     let mut state = healthy();
-    change(member(&mut state, 3).observation.as_mut().expect("observed"));
+    change(observation(&mut state, 3));
     state
+}
+
+/// A cluster state in which the third member has these further metrics.
+fn with_metrics(lines: &str) -> ClusterState {
+    with_third_member(|observation| observation.last.metrics = parse_metrics(lines))
 }
 
 /// The healthy cluster has no protections, so that check is left to its own tests.
@@ -120,6 +129,11 @@ fn report(state: &ClusterState) -> Report {
 
 fn findings_of(state: &ClusterState) -> Vec<(&'static str, Severity)> {
     report(state).findings.iter().map(|finding| (finding.check, finding.severity)).collect()
+}
+
+fn finding_about(state: &ClusterState, summary: &str) -> crate::Finding {
+    let mut findings = report(state).findings.into_iter();
+    findings.find(|finding| finding.summary.contains(summary)).expect("a finding")
 }
 
 fn failed_checks(state: &ClusterState) -> Vec<&'static str> {
@@ -172,13 +186,7 @@ fn prefix_quotas_and_low_disk_space_are_checked_and_settings_compared() {
         (disk(99), &[Critical, Warning]),
     ] {
         let expected: Vec<_> = expected.iter().map(|severity| ("quota", *severity)).collect();
-        assert_eq!(
-            findings_of(&with_third_member(
-                |observation| observation.last.metrics = parse_metrics(&lines)
-            )),
-            expected,
-            "{lines}"
-        );
+        assert_eq!(findings_of(&with_metrics(&lines)), expected, "{lines}");
     }
 }
 
@@ -190,9 +198,8 @@ fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
             observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
         (1..=2).for_each(|id| member(&mut state, id).observation = Err(Failure::new("refused")));
-        let alarm_finding =
-            report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
-        assert_eq!(alarm_finding.expect("an alarm").remedy.contains("compaction"), compacts);
+        let remedy = finding_about(&state, "the alarm NOSPACE").remedy;
+        assert_eq!(remedy.contains("compaction"), compacts);
     }
 }
 
@@ -225,9 +232,7 @@ fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
             observation.last.status.db_size = db_size;
             observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
-        let alarm_finding =
-            report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
-        let remedy = alarm_finding.expect("an alarm").remedy;
+        let remedy = finding_about(&state, "the alarm NOSPACE").remedy;
         let first = remedy.lines().next().expect("a line");
         assert_eq!(first.contains("The disk of m3"), is_disk, "{remedy}");
         assert_eq!(remedy.contains("--quota-backend-bytes"), !is_disk, "{remedy}");
@@ -315,12 +320,8 @@ fn a_standby_shows_its_lag_and_is_not_to_be_promoted() {
 
 #[test]
 fn a_failover_reported_by_a_member_or_an_endpoint_is_critical() {
-    let with_successor = |value: u8| {
-        with_third_member(|observation| {
-            observation.last.metrics =
-                parse_metrics(&format!("etcd_server_standby_successor_known {value}"))
-        })
-    };
+    let with_successor =
+        |value: u8| with_metrics(&format!("etcd_server_standby_successor_known {value}"));
     assert_eq!(findings_of(&with_successor(1)), [("reachability", Critical)]);
     assert!(findings_of(&with_successor(0)).is_empty());
     let mut unlisted = ClusterState { members: Err(Failure::new("refused")), ..healthy() };
@@ -379,8 +380,7 @@ fn release_safety_depends_on_authentication_unless_unsafe_releases_are_allowed()
 fn conditions_observed_by_a_quorate_member_make_a_release_unsafe() {
     for (count, expected) in [(0, Info), (1, Critical)] {
         let mut state = with_release("3.7.0");
-        let quorate = member(&mut state, 1).observation.as_mut().expect("observed");
-        quorate.last.metrics = parse_metrics(&format!(
+        observation(&mut state, 1).last.metrics = parse_metrics(&format!(
             "etcd_server_go_version{{server_go_version=\"rustc\"}} 1\n\
              etcd_server_unsafe_peers_by_condition{{condition=\"nested-transactions\"}} {count}"
         ));
@@ -417,15 +417,13 @@ fn a_corrupted_member_is_replaced_only_if_a_majority_is_healthy() {
         remedy.contains("m3:2379 etcdctl defrag\n") && remedy.contains("replace m3"),
         "{remedy}"
     );
-    corrupt(member(&mut state, 2).observation.as_mut().expect("observed"));
+    corrupt(observation(&mut state, 2));
     assert_eq!(findings_of(&state), [("alarms", Critical); 2]);
     assert!(
         report(&state).findings.iter().all(|finding| finding.remedy.contains("Remove no member"))
     );
 
-    let state = with_third_member(|observation| {
-        observation.last.metrics = parse_metrics("etcd_server_scrub_db_sealed 0")
-    });
+    let state = with_metrics("etcd_server_scrub_db_sealed 0");
     assert_eq!(findings_of(&state), [("alarms", Warning)]);
 }
 
@@ -450,16 +448,9 @@ fn cluster_of(letters: &str) -> ClusterState {
     state
 }
 
-fn finding_about(state: &ClusterState, summary: &str) -> crate::Finding {
-    let mut findings = report(state).findings.into_iter();
-    findings.find(|finding| finding.summary.contains(summary)).expect("a finding")
-}
-
 #[test]
 fn a_member_that_has_announced_the_loss_of_its_data_is_named() {
-    let mut state = with_third_member(|observation| {
-        observation.last.metrics = parse_metrics("etcd_server_peer_lost_data{To=\"2\"} 1\n");
-    });
+    let mut state = with_metrics("etcd_server_peer_lost_data{To=\"2\"} 1\n");
     assert!(findings_of(&state).is_empty(), "a copy of a running member was refused");
     member(&mut state, 2).observation = Err(Failure::new("connection refused"));
     let finding = finding_about(&state, "m2 has lost its data");
@@ -555,10 +546,7 @@ fn the_count_of_full_prefixes_says_when_the_metrics_omit_some() {
             r#"enforced{prefix="/a/"} 1"#,
         ];
         let lines = lines.map(|line| format!("etcd_server_prefix_quota_{line}\n")).concat();
-        let findings = report(&with_third_member(|observation| {
-            observation.last.metrics = parse_metrics(&lines)
-        }))
-        .findings;
+        let findings = report(&with_metrics(&lines)).findings;
         assert!(findings.iter().any(|finding| finding.summary.ends_with(end)), "{findings:?}");
     }
 }
@@ -586,9 +574,7 @@ fn space_checks_use_the_quota_and_the_free_space() {
 
 #[test]
 fn the_forecast_uses_a_longer_observation_of_the_caller() {
-    let state = with_third_member(|observation| {
-        observation.last.metrics = parse_metrics("etcd_debugging_mvcc_compact_revision 0");
-    });
+    let state = with_metrics("etcd_debugging_mvcc_compact_revision 0");
     let mut history = crate::SizeHistory::default();
     for second in [0, 30, 60] {
         history.add(crate::Size { time: second as f64, size: 0, in_use: second * MIB / 4 });
@@ -664,12 +650,8 @@ fn a_disk_is_slow_by_its_fraction_of_slow_fsyncs() {
 
 #[test]
 fn a_black_hole_names_both_members_and_the_mtu() {
-    let state_with = |peer: &str| {
-        with_third_member(|observation| {
-            observation.last.metrics =
-                parse_metrics(&format!("etcd_network_peer_black_hole{{To=\"{peer}\"}} 1\n"));
-        })
-    };
+    let state_with =
+        |peer: &str| with_metrics(&format!("etcd_network_peer_black_hole{{To=\"{peer}\"}} 1\n"));
     let state = state_with("2");
     assert_eq!(findings_of(&state), [("network", Critical)]);
     let finding = report(&state).findings.remove(0);
@@ -742,7 +724,7 @@ fn short_lived_certificates_get_less_notice() {
 fn a_ca_that_a_member_reports_is_checked_too() {
     let name = "etcd_tls_certificate_expiration_timestamp_seconds";
     let line = format!("{name}{{common_name=\"ca\",file=\"/ca.crt\",kind=\"authority\"}} {NOW}");
-    let state = with_third_member(|observation| observation.last.metrics = parse_metrics(&line));
+    let state = with_metrics(&line);
     assert_eq!(findings_of(&state), [("certificates", Warning)]);
     assert!(report(&state).findings[0].evidence.ends_with("m3 has it in /ca.crt"));
 }
@@ -818,10 +800,8 @@ fn extreme_numbers_do_not_overflow() {
 #[test]
 fn a_forced_member_is_reported_only_if_it_runs_etcd() {
     for (compiler, expected) in [("go1.26", &[("members", Warning)][..]), ("rustc 1.90", &[])] {
-        let mut state = with_third_member(|observation| {
-            let text = format!("etcd_server_go_version{{server_go_version=\"{compiler}\"}} 1");
-            observation.last.metrics = parse_metrics(&text);
-        });
+        let mut state =
+            with_metrics(&format!("etcd_server_go_version{{server_go_version=\"{compiler}\"}} 1"));
         state.forced_by_flag = vec![3];
         let mut findings = findings_of(&state);
         findings.retain(|(check, _)| *check == "members");
@@ -834,7 +814,7 @@ fn no_remedy_replaces_the_data_of_a_newer_release() {
     for responses in [[(5, 50), (5, 50), (6, 50)], [(5, 50), (6, 50), (7, 50)]] {
         let mut state = ClusterState { hashes: hashes(responses), ..healthy() };
         for id in 1..=3 {
-            let observation = member(&mut state, id).observation.as_mut().expect("observed");
+            let observation = observation(&mut state, id);
             "3.8.0".clone_into(&mut observation.last.status.version);
             observation.last.status.errors.push("memberID:3 alarm:CORRUPT".to_owned());
         }
@@ -852,7 +832,7 @@ fn a_member_with_wrong_data_is_replaced_only_if_the_quorum_can_spare_it() {
         [("vvv", true), ("vvV", false), ("vvvvV", true), ("vlv", true), ("vv", true)]
     {
         let mut state = cluster_of(letters);
-        let observation = member(&mut state, 2).observation.as_mut().expect("observed");
+        let observation = observation(&mut state, 2);
         observation.last.metrics = parse_metrics("etcd_server_data_outvoted 1");
         observation.first.status.header.as_mut().expect("a header").revision += 1;
         observation.last.status.header.as_mut().expect("a header").revision += 1;
@@ -869,8 +849,7 @@ fn a_member_with_wrong_data_is_replaced_only_if_the_quorum_can_spare_it() {
 fn a_tie_names_both_sides_and_the_voter_that_could_decide() {
     let mut state = cluster_of("vvV");
     for id in [1, 2] {
-        let observation = member(&mut state, id).observation.as_mut().expect("observed");
-        observation.last.metrics = parse_metrics("etcd_server_data_disputed 1");
+        observation(&mut state, id).last.metrics = parse_metrics("etcd_server_data_disputed 1");
     }
     let remedy = finding_about(&state, "no keys are served by m1 and m2").remedy;
     for step in ["Start m3", "member remove 3", "snapshot save 1.db", "If m2 is wrong"] {

@@ -10,10 +10,6 @@ fn setting(name: &str, value: &str, must_agree: bool) -> SharedSetting {
     SharedSetting { name: name.to_owned(), value: value.to_owned(), must_agree }
 }
 
-fn with_metrics(lines: &str) -> ClusterState {
-    with_third_member(|observation| observation.last.metrics = parse_metrics(lines))
-}
-
 #[test]
 fn each_missing_protection_is_named_with_its_members_and_is_only_information() {
     let etcd = "etcd_server_go_version{server_go_version=\"go1.26\"} 1";
@@ -30,8 +26,7 @@ fn each_missing_protection_is_named_with_its_members_and_is_only_information() {
     ] {
         let mut state = healthy();
         for (id, lines) in [(1, PROTECTED), (2, PROTECTED), (3, lines)] {
-            let observation = member(&mut state, id).observation.as_mut().expect("observed");
-            observation.last.metrics = parse_metrics(lines);
+            observation(&mut state, id).last.metrics = parse_metrics(lines);
         }
         let review = Review { shared: vec![setting(switch, "true", true)], ..Review::default() };
         state.reviews.insert(3, Ok(Some(review)));
