@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use client::Client;
 use futures_util::future::join_all;
-use serde_json::Value;
 
 use crate::state::{Failure, Member, Observation, Review};
 use crate::{Check, Options};
@@ -26,8 +25,7 @@ pub(super) async fn gather(
 }
 
 async fn fetch(client: &Client, observation: &Observation) -> Result<Option<Review>, Failure> {
-    let metrics = observation.last.metrics.as_ref();
-    if metrics.is_ok_and(|metrics| metrics.is_quorate() == Some(false)) {
+    if observation.last.is_quorate() == Some(false) {
         return Ok(None);
     }
     let url = &observation.url;
@@ -36,20 +34,12 @@ async fn fetch(client: &Client, observation: &Observation) -> Result<Option<Revi
     let response = client.http(url, "/debug/settings?review", None).await;
     let response = response.map_err(|error| failure(&Failure::from(error).text))?;
     match response.status {
-        200 => parse(&response.body).map_err(|error| failure(&error.to_string())),
+        200 => serde_json::from_slice(&response.body)
+            .map(Some)
+            .map_err(|error| failure(&error.to_string())),
         // The debug pages are off, or the member is a part of another program.
         404 | 501 => Ok(None),
         401 | 403 => Err(failure("access is denied; log in as a user with the role root")),
         status => Err(failure(&format!("the status is {status}"))),
-    }
-}
-
-fn parse(body: &[u8]) -> serde_json::Result<Option<Review>> {
-    let body: Value = serde_json::from_slice(body)?;
-    // A release without reviews ignores the query, and lists its settings.
-    if body.get("need_restart").is_some() {
-        Ok(None)
-    } else {
-        serde_json::from_value(body).map(Some)
     }
 }
