@@ -266,13 +266,18 @@ impl Session {
 
     /// Like [`Self::client_at`], without credentials.
     pub(crate) fn anonymous_client_at(&self, endpoint: &str) -> Result<Client, Exit> {
-        let access = SecurityConfig { credentials: Credentials::Anonymous, ..self.access.clone() };
-        Ok(self.connect_as(&[endpoint.to_owned()], &access)?.with_timeout(self.timeout()))
+        Ok(self.connect_anonymously(&[endpoint.to_owned()])?.with_timeout(self.timeout()))
     }
 
     /// Connects only to these endpoints, with the configured options.
     pub(crate) fn connect(&self, endpoints: &[String]) -> Result<Client, Exit> {
         self.connect_as(endpoints, &self.access)
+    }
+
+    /// Like [`Self::connect`], without credentials.
+    pub(crate) fn connect_anonymously(&self, endpoints: &[String]) -> Result<Client, Exit> {
+        let access = SecurityConfig { credentials: Credentials::Anonymous, ..self.access.clone() };
+        self.connect_as(endpoints, &access)
     }
 
     /// Like [`Self::connect`], with different credentials and TLS options.
@@ -384,13 +389,12 @@ impl Session {
         work: impl IntoFuture<Output = client::Result<T>>,
     ) -> client::Result<T> {
         let endpoint = self.endpoints.first().map(String::as_str).unwrap_or_default();
-        self.rpc_at(CLIENT_LOGGER, endpoint, method, work)
+        self.rpc_at(endpoint, method, work)
     }
 
     /// Like [`Self::rpc`], for an RPC to one endpoint.
     pub(crate) fn rpc_at<T>(
         &self,
-        logger: &str,
         endpoint: &str,
         method: &str,
         work: impl IntoFuture<Output = client::Result<T>>,
@@ -398,7 +402,7 @@ impl Session {
         self.wait(work).map_err(|error| {
             let peer = self.access.peer(endpoint);
             let method = format!("/etcdserverpb.{method}");
-            log::failed_call(logger, &peer, &method, &error, self.connect_error().as_ref());
+            log::failed_call(CLIENT_LOGGER, &peer, &method, &error, self.connect_error().as_ref());
             self.take_timeout_reason(error)
         })
     }

@@ -12,7 +12,7 @@ use crate::access::Credentials;
 use crate::command_output::{CommandOutput, Health};
 use crate::exit::{ERROR, Exit, to_etcd_error};
 use crate::log;
-use crate::log::{CLIENT_LOGGER, NAMED_LOGGER};
+use crate::log::NAMED_LOGGER;
 use crate::output;
 use crate::progress::with_spinner;
 use crate::session::{Connector, Session};
@@ -213,7 +213,7 @@ fn query_each<T>(
     let mut last_error = None;
     for endpoint in endpoints(session)? {
         let client = session.client_at(&endpoint)?;
-        let response = session.rpc_at(CLIENT_LOGGER, &endpoint, method, call(&client, &endpoint));
+        let response = session.rpc_at(&endpoint, method, call(&client, &endpoint));
         match response {
             Ok(response) => responses.push((endpoint, response)),
             Err(error) => {
@@ -259,7 +259,7 @@ pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
         let client = session.client_at(&endpoint)?;
         let started_at = Instant::now();
         let call = with_spinner(format!("defragmenting {endpoint}"), client.defragment(&endpoint));
-        let result = session.rpc_at(CLIENT_LOGGER, &endpoint, "Maintenance/Defragment", call);
+        let result = session.rpc_at(&endpoint, "Maintenance/Defragment", call);
         let took = format_elapsed(started_at);
         match result {
             Ok(_) => output::confirmation(format!(

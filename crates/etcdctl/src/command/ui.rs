@@ -10,7 +10,7 @@ use client::{Client, Code};
 use cobra::{Flag, Kind};
 
 use super::concurrency::Stop;
-use crate::access::{Credentials, SecurityConfig};
+use crate::access::Credentials;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit, to_etcd_error};
 use crate::output;
 use crate::printable::escape;
@@ -41,11 +41,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
             "--manage-users must know the page's own user, so that it cannot lock you out, and this token names none. Log in with --user",
         ));
     }
-    let connect_anonymously = || {
-        let access =
-            SecurityConfig { credentials: Credentials::Anonymous, ..session.access().clone() };
-        session.connect_as(session.endpoints(), &access)
-    };
+    let connect_anonymously = || session.connect_anonymously(session.endpoints());
     let (client, anonymous) = match session.access().credentials {
         Credentials::Anonymous => (connect_anonymously()?, None),
         Credentials::Token(_) => {

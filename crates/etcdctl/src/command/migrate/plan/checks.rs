@@ -15,7 +15,7 @@ use crate::command::migrate::members::{Node, hash_skip_reason};
 use crate::session::Session;
 
 /// A condition. It holds if there are no problems.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Check {
     pub(super) name: &'static str,
     pub(super) problems: Vec<String>,
@@ -37,16 +37,7 @@ const DIVERGENCE_REMEDY: &str = "The members differ, a restart does not repair t
 
 impl Check {
     pub(super) fn new(name: &'static str, problems: impl IntoIterator<Item = String>) -> Self {
-        let problems = problems.into_iter().collect();
-        Self {
-            name,
-            problems,
-            skipped: None,
-            allowed: Vec::new(),
-            unknown: Vec::new(),
-            assumed: Vec::new(),
-            remedy: None,
-        }
+        Self { name, problems: problems.into_iter().collect(), ..Self::default() }
     }
 
     /// A check whose problems are proven differences between members.

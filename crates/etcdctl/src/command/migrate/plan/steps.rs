@@ -201,6 +201,11 @@ impl Serialize for Server {
 mod tests {
     use super::*;
 
+    fn running(members: &[Member], server: impl Fn(&Member) -> Server) -> Vec<MemberServer<'_>> {
+        let with_server = |member| MemberServer { member, server: server(member), release: None };
+        members.iter().map(with_server).collect()
+    }
+
     #[test]
     fn learners_go_first_and_the_leader_last() {
         let old = Version::new(3, 5, 0);
@@ -216,14 +221,7 @@ mod tests {
                 3 => Server::Quorate { max_cluster_version: Some(old) },
                 _ => Server::Etcd { release: "3.5.1".to_owned() },
             };
-            let steps = order(
-                members
-                    .iter()
-                    .map(|member| MemberServer { member, server: server(member), release: None })
-                    .collect(),
-                Some(1),
-                goal,
-            );
+            let steps = order(running(&members, server), Some(1), goal);
             steps.into_iter().filter(|step| !step.done).map(|step| step.name).collect::<String>()
         };
         assert_eq!(names(Goal::Migrate), "dba");
@@ -243,14 +241,7 @@ mod tests {
                 false => Server::Quorate { max_cluster_version: Some(version) },
             };
             let goal = Goal::Rollback(version);
-            let steps = order(
-                members
-                    .iter()
-                    .map(|member| MemberServer { member, server: server(member), release: None })
-                    .collect(),
-                None,
-                goal,
-            );
+            let steps = order(running(&members, server), None, goal);
             let text = advice(&steps, steps.iter().find(|step| !step.done), version, goal);
             ["--max-learners=", "--standby"].map(|flag| text.contains(flag))
         };
