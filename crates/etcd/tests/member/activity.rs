@@ -8,11 +8,11 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request::{RequestDeleteRange, RequestPut};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use testkit::etcd::{Authority, Cluster, Launch, Server, with};
+use testkit::etcd::{Authority, Cluster, Launch, Server};
 use testkit::{Host, Scratch, eventually, http, http_with, kv};
 
-use crate::auth::{PASSWORD, add_users, enable, login};
-use crate::support::{add_member, freeze, with_one_leader};
+use crate::auth::{PASSWORD, enable_with_users, login};
+use crate::support::{add_member, freeze, grant, with_client_tls, with_one_leader};
 
 const HOSTILE_KEY: &[u8] = b"/a/b/\n\x1b[2J\"\xff";
 const HOSTILE_TEXT: &str = r#"/a/b/\n\x1b[2J\"\xff"#;
@@ -81,8 +81,7 @@ fn each_write_and_each_change_has_a_line_without_values_or_passwords() {
     ] {
         assert_eq!(request(&server, &format!("POST /v3/{path}"), "", body).0, 200, "{path}");
     }
-    add_users(&client);
-    enable(&client);
+    enable_with_users(&client);
     let alice = server.client().with(&login(&server, "alice"));
     alice.put(b"a", b"secret").expect("written");
     alice.put(b"z", b"secret").expect_err("denied");
@@ -125,9 +124,8 @@ fn reads_are_logged_on_request_with_the_name_in_the_certificate() {
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
     authority.sign("ann", 2);
-    let launch = logging(with(Launch::new(&scratch.data()), &authority.flags("")), &scratch);
-    let server =
-        launch.flags(&["--listen-client-urls=https://127.0.0.1:0", "--access-log-reads"]).start();
+    let launch = logging(with_client_tls(Launch::new(&scratch.data()), &authority), &scratch);
+    let server = launch.flags(&["--access-log-reads"]).start();
     let client = authority.client(Some("ann"), "h2").connect(&server.address).expect("connected");
     client.get(b"k").expect("read");
     let _: pb::WatchResponse =
@@ -248,8 +246,7 @@ fn callers_without_credentials_get_few_and_short_lines_and_are_counted() {
     let launch = logging(Launch::new(&scratch.data()), &scratch);
     let server = launch.flags(&["--unsafe-no-fsync", "--access-log-reads"]).start();
     let anonymous = server.client();
-    add_users(&anonymous);
-    enable(&anonymous);
+    enable_with_users(&anonymous);
     let alice = server.client().with(&login(&server, "alice"));
     let delete = kv::delete(vec![0; 1100], "");
     let txn = kv::txn(vec![RequestDeleteRange(delete); 3]);
@@ -326,8 +323,7 @@ fn the_busy_endpoint_ranks_keys_prefixes_and_clients_and_counts_watchers_and_lea
     }
     client.put(b"/large/value", &[0; 500_000]).expect("written");
     for id in 1..=2 {
-        let grant = pb::LeaseGrantRequest { ttl: 600, id };
-        let _: pb::LeaseGrantResponse = client.call("Lease/LeaseGrant", &grant).expect("granted");
+        grant(&client, id, 600).expect("granted");
     }
     // These are more keys than the apply thread lists in one step.
     for batch in 0..12 {
@@ -382,8 +378,7 @@ fn keys_and_settings_are_shown_only_to_root_and_never_at_the_metrics_port() {
     let statuses = |headers: &str| paths.map(|path| request(&server, path, headers, "").0);
     assert_eq!(statuses(""), [200, 200]);
     assert_eq!(statuses("Origin: http://example.com\r\n"), [403, 403]);
-    add_users(&server.client());
-    enable(&server.client());
+    enable_with_users(&server.client());
     let [alice, root] = ["alice", "root"].map(|user| login(&server, user));
     server.client().with(&alice).put(b"a", b"").expect("written");
     assert_eq!(statuses(""), [401, 401]);

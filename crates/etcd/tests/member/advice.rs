@@ -8,12 +8,12 @@ use serde_json::Value;
 use testkit::etcd::{Cluster, Launch, THREADS_VARIABLE};
 use testkit::{End, Scratch};
 
-use crate::support::{NO_ELECTIONS, add_member, assert_contains, configure};
+use crate::support::{NO_ELECTIONS, add_member, assert_contains, configure, empty};
 
 const MISMATCH: &str = "request sent was ignored by remote peer due to cluster ID mismatch";
 
 /// The lines of the log that have this message.
-fn lines(end: &End, message: &str) -> Vec<Value> {
+pub(crate) fn lines(end: &End, message: &str) -> Vec<Value> {
     let lines = end.lines.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     lines.filter(|line| line["msg"] == message).collect()
 }
@@ -72,8 +72,7 @@ fn an_initial_member_with_another_token_gets_advice_once() {
     cluster.put(2, "k");
     assert_eq!(cluster.agree(), 1);
 
-    drop(cluster.take(2).kill());
-    fs::remove_dir_all(cluster.data(2)).expect("a disk that is lost");
+    empty(&mut cluster, 2);
     assert_advice(&cluster.launch(2, 3, "new").end(), "failed to start", "replace the member");
     assert_advice(&until_mismatch(|| wrong(&cluster)), MISMATCH, "has served in the other cluster");
 }

@@ -8,21 +8,23 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use testkit::etcd::{Authority, Client, Cluster, Failure, Launch, Server, with};
 use testkit::{Scratch, eventually, http};
 
-use crate::support::{NO_HEALTH_CHECK, add_learner, change_alarm, with_one_leader};
+use crate::support::{
+    NO_HEALTH_CHECK, add_learner, change_alarm, members, try_promote, with_one_leader,
+};
 
 pub(crate) const PASSWORD: &str = "correct-horse-battery-staple";
 /// Passwords are hashed quickly, and everything that can be logged is logged.
 const FLAGS: [&str; 2] = ["--bcrypt-cost=4", "--log-level=debug"];
 
-fn denied() -> Failure {
+pub(crate) fn denied() -> Failure {
     Failure::Status(7, api::Error::PermissionDenied.to_string())
 }
 
-fn no_user() -> Failure {
+pub(crate) fn no_user() -> Failure {
     Failure::Status(3, api::Error::UserEmpty.to_string())
 }
 
-fn no_token() -> Failure {
+pub(crate) fn no_token() -> Failure {
     Failure::Status(16, api::Error::InvalidAuthToken.to_string())
 }
 
@@ -53,6 +55,11 @@ pub(crate) fn enable(client: &Client) {
         client.call("Auth/AuthEnable", &pb::AuthEnableRequest {}).expect("enabled");
 }
 
+pub(crate) fn enable_with_users(client: &Client) {
+    add_users(client);
+    enable(client);
+}
+
 fn disable(client: &Client) {
     let _: pb::AuthDisableResponse =
         client.call("Auth/AuthDisable", &pb::AuthDisableRequest {}).expect("disabled");
@@ -72,8 +79,7 @@ pub(crate) fn login(server: &Server, name: &str) -> String {
 fn all_members_know_a_user_and_none_reveals_a_secret() {
     let mut cluster = Cluster::start("users", 3, &FLAGS);
     cluster.put(0, "secret");
-    add_users(&cluster.server(0).client());
-    enable(&cluster.server(0).client());
+    enable_with_users(&cluster.server(0).client());
     let mut tokens = Vec::new();
     for through in 0..3 {
         // A token is valid at once on all members, even if its entry has yet to arrive there.
@@ -167,29 +173,17 @@ fn promotion_requires_root_on_every_member() {
     let follower = cluster.follower();
     let id = add_learner(&cluster, leader, 3);
     cluster.run(3, 4);
-    add_users(&cluster.server(leader).client());
-    enable(&cluster.server(leader).client());
+    enable_with_users(&cluster.server(leader).client());
     let root = login(cluster.server(follower), "root");
     let alice = login(cluster.server(follower), "alice");
-    let promote = |token: &str| {
-        let client = cluster.server(follower).client().with(token);
-        client.call::<pb::MemberPromoteResponse>(
-            "Cluster/MemberPromote",
-            &pb::MemberPromoteRequest { id },
-        )
-    };
+    let promote = |token: &str| try_promote(&cluster.server(follower).client().with(token), id);
     assert_eq!(promote(&alice), Err(denied()));
     // The leader does not trust another member in this either.
     let address = cluster.peer_url(leader).replace("http://", "");
     let (status, _) = http(&address, &format!("POST /members/promote/{id}"));
     assert_eq!(status, 500);
-    let list: pb::MemberListResponse = cluster
-        .server(follower)
-        .client()
-        .with(&root)
-        .call("Cluster/MemberList", &pb::MemberListRequest { linearizable: true })
-        .expect("a list");
-    assert!(list.members.iter().any(|member| member.is_learner));
+    let list = members(&cluster.server(follower).client().with(&root), true).expect("a list");
+    assert!(list.iter().any(|member| member.is_learner));
     let promoted = eventually("a promotion", || match promote(&root) {
         Err(Failure::Status(9, text)) if text.ends_with("in sync with leader") => None,
         response => Some(response),
@@ -203,8 +197,7 @@ fn an_alarm_does_not_bypass_permissions() {
     let scratch = Scratch::new("alarm-users");
     let server = Launch::new(&scratch.data()).flags(&FLAGS).start();
     server.client().put(b"secret", b"v").expect("put");
-    add_users(&server.client());
-    enable(&server.client());
+    enable_with_users(&server.client());
     let root = server.client().with(&login(&server, "root"));
     let alice = server.client().with(&login(&server, "alice"));
 
@@ -228,8 +221,7 @@ fn a_signed_token_outlives_the_member() {
     let token = format!("jwt,sign-method=HS256,priv-key={}", key.display());
     let launch = Launch::new(&scratch.data()).flags(&FLAGS).flags(&["--auth-token", &token]);
     let server = launch.start();
-    add_users(&server.client());
-    enable(&server.client());
+    enable_with_users(&server.client());
     let alice = login(&server, "alice");
     server.client().with(&alice).put(b"a", b"v").expect("permitted");
     drop(server.kill());
@@ -257,16 +249,11 @@ fn a_follower_promotes_for_a_user_with_a_certificate() {
     let launch = with(cluster.launch(0, 3, "existing"), &authority.flags(""));
     cluster.insert(0, launch.flags(&[&urls]).start());
     let id = add_learner(&cluster, 1, 3);
-    let client = cluster.server(0).client();
-    add_users(&client);
-    enable(&client);
+    enable_with_users(&cluster.server(0).client());
 
     let promote = |user: &str, id: u64| {
         let client = authority.client(Some(user), "h2").connect(&secure).expect("served");
-        client.call::<pb::MemberPromoteResponse>(
-            "Cluster/MemberPromote",
-            &pb::MemberPromoteRequest { id },
-        )
+        try_promote(&client, id)
     };
     let rejected = |error: api::Error| Err(Failure::Status(error.code() as _, error.to_string()));
     assert_eq!(promote("root", id), rejected(api::Error::LearnerNotReady));

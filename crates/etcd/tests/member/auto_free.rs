@@ -7,7 +7,7 @@ use testkit::{Scratch, eventually, kv};
 
 use crate::live_settings::set;
 use crate::space::{on_small_disk, with_small_disk};
-use crate::support::compact;
+use crate::support::{compact, grant};
 
 pub(crate) fn no_space() -> Failure {
     Failure::Status(8, "etcdserver: mvcc: database space exceeded".to_owned())
@@ -102,12 +102,10 @@ fn rejected_writes_take_no_space() {
     let index = client.status().raft_index;
     let put = kv::put("k", "");
     let txn = kv::txn([RequestPut(put)]);
-    let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
     for _ in 0..20 {
         assert_eq!(client.put(b"k", b"v"), Err(no_space()));
         assert_eq!(client.call::<pb::TxnResponse>("KV/Txn", &txn), Err(no_space()));
-        let granted = client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant);
-        assert_eq!(granted, Err(no_space()));
+        assert_eq!(grant(&client, 0, 60), Err(no_space()));
     }
     // The member may have proposed its alarm once more.
     assert!(client.status().raft_index < index + 10);

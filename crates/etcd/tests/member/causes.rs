@@ -3,12 +3,12 @@
 use api::etcdserverpb as pb;
 use testkit::etcd::Cluster;
 
-use crate::support::{NO_HEALTH_CHECK, add_learner, assert_contains};
+use crate::support::{NO_HEALTH_CHECK, add_learner, assert_contains, kill_all};
 
 #[test]
 fn a_start_without_a_quorum_says_what_it_waits_for() {
     let mut cluster = Cluster::start("causes-quorum", 2, &[]);
-    (0..2).for_each(|number| drop(cluster.take(number).kill()));
+    kill_all(&mut cluster, 0..2);
     let mut waiting = cluster.launch(0, 2, "new").start_waiting();
     waiting.wait_for("failed to publish local member to cluster through raft");
 }

@@ -11,7 +11,7 @@ use pb::request_op::Request;
 use testkit::etcd::{Client, Failure, Launch, Server, refused};
 use testkit::{Scratch, eventually, kv};
 
-use crate::support::compact;
+use crate::support::{compact, defragment};
 
 const CORRUPTED_PAGES_METRIC: &str = "etcd_server_scrub_damaged_pages";
 
@@ -60,6 +60,17 @@ pub(crate) fn unavailable() -> Failure {
     Failure::Status(14, text.to_owned())
 }
 
+/// Checks that the RPCs that read the whole database fail.
+pub(crate) fn assert_corruption_is_not_spread(client: &Client) {
+    let request = pb::SnapshotRequest {};
+    let snapshot = client.call::<pb::SnapshotResponse>("Maintenance/Snapshot", &request);
+    assert_eq!(snapshot, Err(unavailable()));
+    let request = pb::HashKvRequest::default();
+    let hash = client.call::<pb::HashKvResponse>("Maintenance/HashKV", &request);
+    assert_eq!(hash, Err(unavailable()));
+    defragment(client).expect_err("damage");
+}
+
 /// A transaction that compares the value of key `20`, and does `otherwise` if it differs.
 fn compare(client: &Client, otherwise: Request) -> Result<pb::TxnResponse, Failure> {
     let compare = pb::Compare {
@@ -94,14 +105,7 @@ fn reads_that_meet_corruption_fail_and_all_others_go_on() {
     let read = Request::RequestRange(kv::range("00", ""));
     assert_eq!(compare(&client, read), Err(unavailable()));
     assert_eq!(watch(&client, 2), Err(unavailable()));
-    let hash =
-        client.call::<pb::HashKvResponse>("Maintenance/HashKV", &pb::HashKvRequest::default());
-    assert_eq!(hash, Err(unavailable()));
-    let request = pb::SnapshotRequest {};
-    let snapshot = client.call::<pb::SnapshotResponse>("Maintenance/Snapshot", &request);
-    assert_eq!(snapshot, Err(unavailable()));
-    let request = pb::DefragmentRequest {};
-    client.call::<pb::DefragmentResponse>("Maintenance/Defragment", &request).expect_err("damage");
+    assert_corruption_is_not_spread(&client);
 
     assert_eq!(watch(&client, 35).map(|response| response.events.len()), Ok(7));
     assert_eq!(client.get(b"00"), Ok(Some(value(0).into())));

@@ -12,7 +12,9 @@ use prost::Message as _;
 use testkit::etcd::{Cluster, Failure, Server};
 use testkit::eventually;
 
-use crate::support::{change_alarm, compact, with_one_leader};
+use crate::support::{
+    assert_unavailable, change_alarm, compact, members, try_remove, with_one_leader,
+};
 
 pub(crate) const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 const COMPACTIONS: [&str; 2] =
@@ -101,15 +103,9 @@ pub(crate) fn assert_stopped(server: &Server) {
     let client = server.client();
     eventually("the stop", || client.status().errors.iter().any(|error| error.contains(REASON)));
     let range = pb::RangeRequest { key: "k1".into(), serializable: true, ..Default::default() };
-    for failure in [
-        client.call::<pb::RangeResponse>("KV/Range", &range).err(),
-        client.get(b"k1").err(),
-        client.put(b"k1", b"v").err(),
-    ] {
-        let is_refused =
-            matches!(&failure, Some(Failure::Status(14, text)) if text.contains(REASON));
-        assert!(is_refused, "{failure:?}");
-    }
+    assert_unavailable(client.call::<pb::RangeResponse>("KV/Range", &range), REASON);
+    assert_unavailable(client.get(b"k1"), REASON);
+    assert_unavailable(client.put(b"k1", b"v"), REASON);
     assert!(server.page_with("/readyz", 503).contains("[-]data_corruption failed"));
     for path in ["/health", "/readyz"] {
         assert!(server.page_with(path, 503).contains(REASON));
@@ -196,11 +192,8 @@ fn assert_tied(server: &Server) {
     const REASON: &str = "no majority decides";
     let client = server.client();
     eventually("the tie", || client.status().errors.iter().any(|error| error.contains(REASON)));
-    for failure in [client.get(b"k1").err(), client.put(b"k1", b"v").err()] {
-        let is_refused =
-            matches!(&failure, Some(Failure::Status(14, text)) if text.contains(REASON));
-        assert!(is_refused, "{failure:?}");
-    }
+    assert_unavailable(client.get(b"k1"), REASON);
+    assert_unavailable(client.put(b"k1", b"v"), REASON);
     assert!(server.page_with("/readyz", 503).contains(REASON));
     eventually("the metric", || {
         server.metrics().keys().any(|name| name.starts_with("etcd_server_data_disputed"))
@@ -240,12 +233,9 @@ fn the_operator_decides_an_open_tie_by_removing_members() {
     for id in [ids[2], ids[1]] {
         assert_tied(cluster.server(0));
         eventually("the removal", || {
-            let request = pb::MemberRemoveRequest { id };
             let client = cluster.server(0).client();
-            let _ = client.call::<pb::MemberRemoveResponse>("Cluster/MemberRemove", &request);
-            let request = pb::MemberListRequest::default();
-            let list = client.call::<pb::MemberListResponse>("Cluster/MemberList", &request);
-            list.is_ok_and(|list| list.members.iter().all(|member| member.id != id))
+            let _ = try_remove(&client, id);
+            members(&client, false).is_ok_and(|list| list.iter().all(|member| member.id != id))
         });
     }
     assert_serves(cluster.server(0));
@@ -304,9 +294,7 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
     let (mut cluster, altered) = altered(with_one_leader("corrupt-compaction", 3, &COMPACTIONS));
     // The healthy members finish first. With only two hashes there is no majority, and the alarm
     // names no member.
-    let request = pb::CompactionRequest { revision: 5, physical: true };
-    let leader = cluster.server(cluster.leader()).client();
-    let _: pb::CompactionResponse = leader.call("KV/Compact", &request).expect("compacted");
+    compact(&cluster.server(cluster.leader()).client(), 5, true);
     for healthy in cluster.running() {
         cluster.server_mut(healthy).wait_for("finished scheduled compaction");
     }
@@ -337,9 +325,7 @@ fn equal_members_are_found_equal() {
             compact(&client, revision - 5, false);
         }
     }
-    let request = pb::CompactionRequest { revision, physical: true };
-    let client = cluster.server(0).client();
-    let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("compacted");
+    compact(&cluster.server(0).client(), revision, true);
     let leader = cluster.leader();
     let server = cluster.server_mut(leader);
     server.wait_for("successfully checked hash on whole cluster");

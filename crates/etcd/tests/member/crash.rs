@@ -11,7 +11,7 @@ use bytes::Bytes;
 use testkit::etcd::{Client, Launch};
 use testkit::{Scratch, kv};
 
-use crate::support::compact;
+use crate::support::{compact, grant};
 
 const WRITERS: usize = 6;
 const ROUNDS: usize = 4;
@@ -154,8 +154,7 @@ fn leases_and_compaction_survive_a_kill() {
     let server = launch.start();
     let client = server.client();
     let before_grant = Instant::now();
-    let grant = pb::LeaseGrantRequest { ttl: 600, id: 7 };
-    client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant).expect("grant");
+    grant(&client, 7, 600).expect("grant");
     let put = pb::PutRequest { key: Bytes::from_static(b"k"), lease: 7, ..Default::default() };
     client.call::<pb::PutResponse>("KV/Put", &put).expect("put");
     let revision = client.put(b"other", b"1").expect("put");

@@ -11,7 +11,7 @@ use server::{Member, MemberNotice};
 use testkit::etcd::{Authority, Cluster, Launch, with};
 use testkit::{Host, PATIENCE, Scratch, http, http_with};
 
-use crate::auth::{add_users, enable, login};
+use crate::auth::{add_users, enable, enable_with_users, login};
 use crate::support::{add_member, configure, with_timeout};
 
 const ENDPOINTS: [&str; 3] = ["/debug/busy", "/debug/settings", "/debug/self-heal"];
@@ -89,8 +89,7 @@ fn a_certificate_names_root_only_where_the_kv_api_accepts_that() {
             ENDPOINTS.map(|page| http_client.page(get(page).expect("a request"), "").0)
         };
         assert_eq!(statuses(), [200; 3]);
-        add_users(&grpc);
-        enable(&grpc);
+        enable_with_users(&grpc);
         assert_eq!(statuses(), [expected; 3]);
     }
 }

@@ -1,12 +1,12 @@
 //! Members that find each other in DNS, or at a discovery service.
 
-use api::etcdserverpb as pb;
 use dial::mock::{record, serve};
 use dial::srv;
 use testkit::etcd::{Authority, Cluster, Launch, Server, with};
 use testkit::{End, Scratch, eventually};
 
 use crate::auth;
+use crate::support::{members, with_client_tls};
 
 const SIZE: &[u8] = b"/_etcd/registry/t/_config/size";
 const WAITING: &str = "waiting for peers from discovery service";
@@ -33,9 +33,8 @@ fn service(scratch: &Scratch, size: &str) -> Server {
 
 fn wait_for_members(server: &Server, expected: &[&str]) {
     eventually("the names of all members", || {
-        let list = server.client().call("Cluster/MemberList", &pb::MemberListRequest::default());
-        let list: pb::MemberListResponse = list.ok()?;
-        let mut names: Vec<_> = list.members.into_iter().map(|member| member.name).collect();
+        let list = members(&server.client(), false).ok()?;
+        let mut names: Vec<_> = list.into_iter().map(|member| member.name).collect();
         names.sort_unstable();
         (names == expected).then_some(())
     });
@@ -79,10 +78,7 @@ fn a_host_that_does_not_resolve_yet_is_an_initial_member() {
     let launch = |number| member(&cluster, number).env(srv::SERVERS_VARIABLE, &dns);
     let _first = launch(0).start_waiting();
     let second = launch(1).start();
-    let request = api::etcdserverpb::MemberListRequest::default();
-    let list: api::etcdserverpb::MemberListResponse =
-        second.client().call("Cluster/MemberList", &request).expect("a list");
-    assert_eq!(list.members.len(), 3);
+    assert_eq!(members(&second.client(), false).expect("a list").len(), 3);
 }
 
 #[test]
@@ -167,14 +163,12 @@ fn the_service_may_need_tls_and_credentials() {
     let cluster =
         Cluster::start("secure", 0, &["--discovery-user=root", "--discovery-dial-timeout=30s"]);
     let plain = service(&scratch, "1");
-    auth::add_users(&plain.client());
-    auth::enable(&plain.client());
+    auth::enable_with_users(&plain.client());
     plain.terminate();
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
     authority.sign("client", 2);
-    let secure = with(Launch::new(&scratch.data()), &authority.flags(""));
-    let secure = secure.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
+    let secure = with_client_tls(Launch::new(&scratch.data()), &authority).start();
     let files = [("cacert", "ca.crt"), ("cert", "client.crt"), ("key", "client.key")];
     let files = files.map(|(flag, file)| format!("--discovery-{flag}={}", authority.path(file)));
     let launch = || with(candidate(&cluster, 0, &secure), &files);
@@ -191,8 +185,7 @@ fn a_gateway_uses_only_records_whose_certificate_names_the_domain() {
     let scratch = Scratch::new("gateway");
     let authority = Authority::new(&scratch);
     authority.sign_for("server", 1, "a.test");
-    let flags = ["--listen-client-urls=https://127.0.0.1:0"];
-    let secure = with(Launch::new(&scratch.data()), &authority.flags("")).flags(&flags).start();
+    let secure = with_client_tls(Launch::new(&scratch.data()), &authority).start();
     let (host, port) = secure.address.split_once(':').expect("an address");
     let port = port.parse().expect("a port");
     for (service, domain, is_trusted) in [

@@ -91,6 +91,22 @@ enum StartResult {
     Fails(End),
 }
 
+impl StartResult {
+    #[track_caller]
+    fn served_revision(self, what: &str) -> i64 {
+        match self {
+            Self::Serves(revision) => revision,
+            Self::Fails(end) => panic!("{what}: {}", end.log()),
+        }
+    }
+
+    #[track_caller]
+    fn assert_fails_at(self, file: &str, what: &str) {
+        let Self::Fails(end) = self else { panic!("{what}: {self:?}") };
+        assert_names(&end, file, what);
+    }
+}
+
 /// Corrupts a copy of the directory, and starts a server on it.
 fn start_after(
     scratch: &Scratch,
@@ -283,10 +299,7 @@ fn a_sector_that_was_never_written_ends_the_wal() {
         let zeros = vec![0; (64_000_000 - from).min(1 << 20) as usize];
         open(dir.join(SEGMENT)).write_all_at(&zeros, from).expect("write");
     });
-    match torn {
-        StartResult::Serves(revision) => assert_eq!(revision, history.revision() - lost),
-        StartResult::Fails(end) => panic!("{}", end.log()),
-    }
+    assert_eq!(torn.served_revision("a torn entry"), history.revision() - lost);
 }
 
 #[test]
@@ -304,15 +317,12 @@ fn one_meta_page_is_enough_and_two_bad_ones_are_rejected() {
     // and checksum.
     for offset in [8, 16, 32, 16 + 48, 16 + 56] {
         for page in [&[0][..], &[1]] {
-            match corrupt(page, offset) {
-                StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
-                StartResult::Fails(end) => panic!("page {page:?} offset {offset}: {}", end.log()),
-            }
+            let what = format!("page {page:?} offset {offset}");
+            assert_eq!(corrupt(page, offset).served_revision(&what), history.revision());
         }
     }
     for offset in [16, 32, 16 + 48, 16 + 56] {
-        let StartResult::Fails(end) = corrupt(&[0, 1], offset) else { panic!("serves") };
-        assert_names(&end, DB, "both meta pages");
+        corrupt(&[0, 1], offset).assert_fails_at(DB, "both meta pages");
     }
 }
 
@@ -422,9 +432,9 @@ fn corrupted_or_missing_snapshot_files_do_not_matter() {
     let (history, snaps) = with_snapshots(&scratch);
     let newest = snaps.last().expect("a snapshot");
     let path = |dir: &Path, name: &str| dir.join("member/snap").join(name);
-    let serves = |corrupt: &dyn Fn(&Path)| match start_after(&scratch, &history, corrupt) {
-        StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
-        StartResult::Fails(end) => panic!("{}", end.log()),
+    let serves = |corrupt: &dyn Fn(&Path)| {
+        let result = start_after(&scratch, &history, corrupt);
+        assert_eq!(result.served_revision("snapshot files"), history.revision());
     };
     for offset in [0, 2, 5, 9, 20] {
         serves(&|dir| flip(path(dir, newest), offset, 4));
@@ -448,43 +458,37 @@ fn missing_files_are_rebuilt_or_rejected() {
         StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
         StartResult::Fails(end) => assert_names(&end, "db", "no database"),
     }
-    match start_after(&scratch, &history, |dir| fs::remove_dir_all(wal_dir(dir)).expect("remove")) {
-        StartResult::Serves(revision) => panic!("serves revision {revision} without a log"),
-        StartResult::Fails(end) => assert_names(&end, "wal", "no log"),
-    }
-    match start_after(&scratch, &history, |dir| fs::remove_file(dir.join(SEGMENT)).expect("remove"))
-    {
-        StartResult::Serves(revision) => panic!("serves revision {revision} without a log"),
-        StartResult::Fails(end) => assert_names(&end, "wal", "no segment"),
-    }
+    start_after(&scratch, &history, |dir| fs::remove_dir_all(wal_dir(dir)).expect("remove"))
+        .assert_fails_at("wal", "no log");
+    start_after(&scratch, &history, |dir| fs::remove_file(dir.join(SEGMENT)).expect("remove"))
+        .assert_fails_at("wal", "no segment");
     for name in [SEGMENT, DB] {
         let replaced = start_after(&scratch, &history, |dir| {
             fs::remove_file(dir.join(name)).expect("remove");
             fs::create_dir(dir.join(name)).expect("create");
         });
-        let StartResult::Fails(end) = replaced else { panic!("serves from a directory") };
-        assert_names(&end, name.rsplit('/').next().expect("a name"), "a directory");
+        replaced.assert_fails_at(name.rsplit('/').next().expect("a name"), "a directory");
     }
     let with_others = start_after(&scratch, &history, |dir| {
         for name in ["member/wal/notes.txt", "member/wal/0.tmp", "member/snap/tmp123", "README"] {
             fs::write(dir.join(name), "x").expect("write");
         }
     });
-    match with_others {
-        StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
-        StartResult::Fails(end) => panic!("{}", end.log()),
-    }
+    assert_eq!(with_others.served_revision("other files"), history.revision());
 }
 
-/// Whether strace is available to make system calls fail.
-fn has_strace() -> bool {
-    works(Command::new("strace").args(["-e", "trace=none", "true"]))
+/// Whether strace is available to make system calls fail. Otherwise the test is skipped.
+pub(crate) fn has_strace() -> bool {
+    let is_available = works(Command::new("strace").args(["-e", "trace=none", "true"]));
+    if !is_available {
+        testkit::skip("no strace, so that no system call can be made to fail");
+    }
+    is_available
 }
 
 #[test]
 fn a_failing_disk_ends_the_member_and_loses_nothing() {
     if !has_strace() {
-        testkit::skip("no strace, so that no system call can be made to fail");
         return;
     }
     for (call, error) in [

@@ -5,28 +5,21 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::process::Command;
 use std::thread;
 
-use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::{Value, json};
 use testkit::etcd::{Authority, Cluster, Launch, Server, with};
-use testkit::process::output_of;
 use testkit::{Host, Scratch, eventually};
 
 use crate::live_settings::set;
 use crate::standby::etcdctl;
-use crate::support::{assert_contains, configure};
+use crate::support::{assert_contains, code_and_text, configure, make_pipe, with_client_tls};
 
 /// The checks that depend on the speed of the machine are left out.
 const DOCTOR: &str = "doctor --observe=1s --skip=disk,network,elections,lag,hashes";
 
-fn run(command: &mut Command) -> (i32, String) {
-    let output = output_of(command);
-    (output.code, String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
-}
-
 fn doctor_at(endpoint: &str, flags: &[String]) -> (i32, String) {
     let mut command = Command::new(testkit::program("etcdctl"));
     command.env_clear().args(["--endpoints", endpoint, "--command-timeout=30s"]);
-    run(command.args(flags).args(DOCTOR.split(' ')))
+    code_and_text(command.args(flags).args(DOCTOR.split(' ')))
 }
 
 fn review(server: &Server) -> Value {
@@ -36,7 +29,7 @@ fn review(server: &Server) -> Value {
 #[test]
 fn a_missing_protection_is_a_warning_only_if_other_members_have_it() {
     let mut cluster = Cluster::start("doctor-protection", 3, &[]);
-    let (code, report) = run(&mut etcdctl(&cluster, 0..1, DOCTOR));
+    let (code, report) = code_and_text(&mut etcdctl(&cluster, 0..1, DOCTOR));
     assert_eq!(code, 0, "{report}");
     for name in ["self-healing", "auto-free", "the access log"] {
         assert_contains(&report, &format!("INFO protection: {name} is off on n"));
@@ -49,7 +42,7 @@ fn a_missing_protection_is_a_warning_only_if_other_members_have_it() {
     let log = format!("--access-log={}", cluster.data(2).with_extension("log").display());
     let launch = cluster.launch(2, 3, "existing");
     cluster.insert(2, launch.flags(&["--self-heal", "--auto-free-retention=5m", &log]).start());
-    let (code, report) = run(&mut etcdctl(&cluster, 0..1, DOCTOR));
+    let (code, report) = code_and_text(&mut etcdctl(&cluster, 0..1, DOCTOR));
     assert_ne!(code, 0, "{report}");
     for flag in ["self-heal", "access-log"] {
         assert_contains(&report, &format!("WARNING settings: the members differ in --{flag}\n"));
@@ -103,7 +96,7 @@ fn each_file_that_would_stop_the_next_start_is_found_while_the_member_serves() {
     // Nothing writes to these pipes.
     for name in ["server.key", "etcd.yml"] {
         fs::remove_file(scratch.join(name)).expect("a file");
-        mkfifoat(CWD, scratch.join(name), Mode::RUSR | Mode::WUSR).expect("a named pipe");
+        make_pipe(&scratch.join(name));
         assert_contains(&errors(), "has become a pipe");
     }
     let (code, report) = doctor_at(&format!("http://{}", server.address), &[]);
@@ -160,8 +153,7 @@ fn the_doctor_names_its_own_expired_certificate() {
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
     authority.sign_until("admin", 2020);
-    let launch = with(Launch::new(&scratch.data()), &authority.flags(""));
-    let server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
+    let server = with_client_tls(Launch::new(&scratch.data()), &authority).start();
     let flags = [("cacert", "ca.crt"), ("cert", "admin.crt"), ("key", "admin.key")]
         .map(|(flag, file)| format!("--{flag}={}", authority.path(file)));
     let (_, report) = doctor_at(&format!("https://{}", server.address), &flags);
@@ -177,7 +169,7 @@ fn a_unit_is_checked_with_the_rights_of_its_user_and_the_directories_of_systemd(
         let command = format!("ExecStart=/usr/bin/etcd --data-dir={data_dir}");
         fs::write(&unit, format!("[Service]\nUser=nobody\n{command}{lines}")).expect("a file");
         let mut check = Command::new(env!("CARGO_BIN_EXE_etcd"));
-        run(check.arg("check-config").arg(format!("--unit={}", unit.display())))
+        code_and_text(check.arg("check-config").arg(format!("--unit={}", unit.display())))
     };
     assert_eq!(
         check("/var/lib/no-such-member/data", "\nStateDirectory=no-such-member"),

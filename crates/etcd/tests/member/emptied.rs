@@ -5,8 +5,8 @@ use std::fs;
 use testkit::etcd::{Cluster, refused};
 use testkit::{End, eventually};
 
-use crate::healing::{assert_logged, empty};
-use crate::support::{add_learner, assert_contains};
+use crate::healing::assert_logged;
+use crate::support::{add_learner, assert_contains, empty, kill_all, put_through_each, try_remove};
 
 /// Starts members that have all stored that the others have run.
 fn established(name: &str, size: usize, flags: &[&'static str]) -> Cluster {
@@ -32,10 +32,10 @@ fn an_emptied_member_is_refused_and_its_peers_name_it_until_it_is_removed() {
     }
     let metric = format!("etcd_server_peer_lost_data{{To=\"{id:x}\"}}");
     eventually("the report", || cluster.server(0).metrics().contains_key(&metric));
-    let request = api::etcdserverpb::MemberRemoveRequest { id };
+    put_through_each(&cluster, "without ");
+    assert_eq!(cluster.agree(), 3);
     eventually("the removal", || {
-        let _: Result<api::etcdserverpb::MemberRemoveResponse, _> =
-            cluster.server(0).client().call("Cluster/MemberRemove", &request);
+        let _ = try_remove(&cluster.server(0).client(), id);
         !cluster.server(0).metrics().contains_key(&metric)
     });
     assert_logged(cluster.take(0), "has started without its data");
@@ -46,7 +46,7 @@ fn a_witness_that_comes_after_a_restart_of_the_emptied_member_stops_it() {
     let mut cluster = established("emptied-late", 3, &[]);
     let id = cluster.id(2);
     empty(&mut cluster, 2);
-    (0..2).for_each(|number| drop(cluster.take(number).kill()));
+    kill_all(&mut cluster, 0..2);
     let start = || {
         let mut server = cluster.launch(2, 3, "new").start_waiting();
         server.wait_for_text("serving peer traffic");
@@ -74,7 +74,7 @@ fn with_self_healing_a_late_witness_leads_to_a_replacement() {
     let mut cluster = established("emptied-heals", 3, &flags);
     let id = cluster.id(2);
     empty(&mut cluster, 2);
-    (0..2).for_each(|number| drop(cluster.take(number).kill()));
+    kill_all(&mut cluster, 0..2);
     let mut unhealed = cluster.launch(2, 3, "new").flags(&["--self-heal=false"]).start_waiting();
     unhealed.wait_for_text("serving peer traffic");
     unhealed.terminate();

@@ -11,7 +11,7 @@ use testkit::etcd::{Cluster, Server, refused};
 use testkit::eventually;
 
 use crate::corruption::{CORRUPT, alarms, alter};
-use crate::support::add_member;
+use crate::support::{add_member, empty};
 
 const FLAGS: [&str; 4] = [
     "--self-heal",
@@ -25,15 +25,15 @@ pub(crate) const KEYS: usize = 10;
 const WAITING: &str = "self-heal: waiting";
 
 pub(crate) fn filled(name: &str, members: usize) -> Cluster {
-    let cluster = Cluster::start(name, members, &FLAGS);
+    filled_with(name, members, &FLAGS)
+}
+
+/// A cluster with these flags, whose members have [`KEYS`] keys.
+pub(crate) fn filled_with(name: &str, members: usize, flags: &[&'static str]) -> Cluster {
+    let cluster = Cluster::start(name, members, flags);
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
     assert_eq!(cluster.agree(), KEYS);
     cluster
-}
-
-pub(crate) fn empty(cluster: &mut Cluster, number: usize) {
-    cluster.take(number).kill();
-    fs::remove_dir_all(cluster.data(number)).expect("emptied");
 }
 
 /// Checks that there are three voters with the same keys, none of which has the ID `old`.
@@ -121,8 +121,7 @@ fn two_emptied_members_wait_and_say_what_to_do() {
 #[test]
 fn learners_are_promoted_and_an_emptied_single_initial_member_finds_them() {
     let mut cluster =
-        Cluster::start("heal-grown", 1, &[FLAGS[0], FLAGS[1], "--strict-reconfig-check=false"]);
-    (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
+        filled_with("heal-grown", 1, &[FLAGS[0], FLAGS[1], "--strict-reconfig-check=false"]);
     for number in 1..3 {
         let added = add_member(&cluster, 0, number, true);
         // A new member may query any other, so all must know of it.

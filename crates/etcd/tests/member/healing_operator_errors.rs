@@ -11,8 +11,8 @@ use testkit::etcd::{Cluster, Launch, Server, refused};
 use testkit::{copy_dir, eventually};
 
 use crate::corruption::{alter, assert_stopped, await_confirmation};
-use crate::healing::{KEYS, assert_copied, assert_logged, assert_replaced, empty, filled};
-use crate::support::add_member;
+use crate::healing::{KEYS, assert_copied, assert_logged, assert_replaced, filled, filled_with};
+use crate::support::{add_member, empty, grant, remove_member, start_all};
 
 const ALARM: &str = "self-heal: this member needs an operator";
 const OTHER_HISTORY: &str = "this member has data that the other members lack";
@@ -22,10 +22,6 @@ pub(crate) fn alarm(server: &Server) -> String {
     eventually("an alarm", || {
         server.client().status().errors.into_iter().find(|error| error.starts_with("self-heal"))
     })
-}
-
-pub(crate) fn start_all(cluster: &mut Cluster, numbers: &[usize]) {
-    cluster.start_together(numbers.to_vec(), |cluster, number| cluster.launch(number, 3, "new"));
 }
 
 fn volume(cluster: &Cluster, number: usize) -> std::path::PathBuf {
@@ -88,8 +84,7 @@ fn a_volume_that_returns_heals_again_and_a_removed_member_stays_removed() {
 
     let id = cluster.id(2);
     cluster.take(2).terminate();
-    let _: pb::MemberRemoveResponse =
-        cluster.change(0, "Cluster/MemberRemove", &pb::MemberRemoveRequest { id });
+    remove_member(&cluster, 0, id);
     let end = cluster.launch(2, 3, "existing").end();
     assert_eq!(end.code(), 0);
     assert!(end.log().contains("permanently removed"));
@@ -110,8 +105,7 @@ fn a_volume_that_returns_between_removal_and_addition_heals_too() {
     let mut returned = cluster.launch(2, 3, "new").start_waiting();
     returned.wait_for_text("as many as --max-learners permits");
     returned.kill();
-    let remove = pb::MemberRemoveRequest { id: added.member.expect("a learner").id };
-    let _: pb::MemberRemoveResponse = cluster.change(0, "Cluster/MemberRemove", &remove);
+    remove_member(&cluster, 0, added.member.expect("a learner").id);
     cluster.run(2, 3);
     assert_replaced(&cluster, old);
 }
@@ -178,8 +172,7 @@ fn a_member_of_another_history_takes_part_in_no_quorum() {
 #[test]
 fn a_corrupted_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster_again() {
     let flags = ["--self-heal", "--corrupt-check-time=200ms", "--strict-reconfig-check=false"];
-    let mut cluster = Cluster::start("heal-needed", 1, &flags);
-    (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
+    let mut cluster = filled_with("heal-needed", 1, &flags);
     cluster.take(0).terminate();
     cluster.insert(0, cluster.launch(0, 1, "new").flags(&["--force-new-cluster"]).start());
     for number in 1..3 {
@@ -208,9 +201,7 @@ fn a_corrupted_member_stays_while_the_quorum_needs_it_and_does_not_force_a_clust
 fn a_healthy_member_keeps_its_data_and_its_vote_against_two_with_the_same_corruption() {
     // With these flags no member needs a snapshot, which would carry the corruption as it does in
     // etcd.
-    let mut cluster = Cluster::start("heal-twins", 3, &["--self-heal"]);
-    (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
-    assert_eq!(cluster.agree(), KEYS);
+    let mut cluster = filled_with("heal-twins", 3, &["--self-heal"]);
     cluster.take(2).terminate();
     // This startup confirms the data with all keys.
     cluster.run(2, 3);
@@ -228,9 +219,7 @@ fn a_healthy_member_keeps_its_data_and_its_vote_against_two_with_the_same_corrup
 fn hash_checks_cover_leases_and_users() {
     let mut cluster = filled("heal-tables", 3);
     let client = cluster.server(0).client();
-    let _: pb::LeaseGrantResponse = client
-        .call("Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 7, ttl: 900 })
-        .expect("granted");
+    grant(&client, 7, 900).expect("granted");
     let user = pb::AuthUserAddRequest {
         name: "ann".to_owned(),
         password: "secret".to_owned(),

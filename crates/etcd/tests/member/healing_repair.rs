@@ -5,10 +5,11 @@ use std::fs;
 use testkit::etcd::{Cluster, Server};
 use testkit::{eventually, http_with};
 
-use crate::auth::{add_users, enable, login};
+use crate::auth::{enable_with_users, login};
 use crate::checksums::{fill, flip_value, flush, unavailable, value};
 use crate::corruption::{alter, await_confirmation, forget_confirmation, log_altered_values};
-use crate::healing_operator_errors::{alarm, start_all};
+use crate::healing_operator_errors::alarm;
+use crate::support::start_all;
 
 const KEYS: usize = 40;
 const COPIED: &str = "self-heal: a majority confirms the copy, and it has replaced the database";
@@ -37,6 +38,18 @@ fn repairs(server: &Server, kind: &str) -> f64 {
     server.metrics()[&format!("etcd_server_self_heal_repairs_total{{kind=\"{kind}\"}}")]
 }
 
+/// Checks that a running member mends the page of a key, and is unavailable until then.
+fn assert_mended(server: &Server, key: usize) {
+    // A restart would end this connection.
+    let client = server.client();
+    let read = eventually("a mended page", || match client.get(format!("{key:02}").as_bytes()) {
+        Err(failure) if failure == unavailable() => None,
+        other => Some(other),
+    });
+    assert_eq!(read, Ok(Some(value(key).into())));
+    eventually("the count", || repairs(server, "page") == 1.0);
+}
+
 fn assert_intact(cluster: &Cluster, ids: [u64; 3]) {
     assert_eq!(([0, 1, 2].map(|number| cluster.id(number)), cluster.agree()), (ids, KEYS));
     assert_eq!(cluster.server(0).client().get(b"20"), Ok(Some(value(20).into())));
@@ -55,15 +68,9 @@ fn a_repair_source_serves_records_that_its_file_does_not_have_yet() {
         Cluster::start("mend-waiting", 3, &["--self-heal", "--backend-batch-interval=1h"]);
     fill(&cluster.server(cluster.leader()).client());
     assert_eq!(cluster.agree(), KEYS);
-    let client = cluster.server(0).client();
-    flush(&client);
+    flush(&cluster.server(0).client());
     flip_value(&cluster.data(0), 20);
-    let read = eventually("a mended page", || match client.get(b"20") {
-        Err(failure) if failure == unavailable() => None,
-        other => Some(other),
-    });
-    assert_eq!(read, Ok(Some(value(20).into())));
-    eventually("the count", || repairs(cluster.server(0), "page") == 1.0);
+    assert_mended(cluster.server(0), 20);
 }
 
 #[test]
@@ -72,15 +79,7 @@ fn running_members_repair_each_other_and_go_on_serving() {
     let corrupted = [(0, 5), (1, 20), (2, 30)];
     corrupted.into_iter().for_each(|(number, key)| flip_value(&cluster.data(number), key));
     for (number, key) in corrupted {
-        // A restart would end this connection.
-        let client = cluster.server(number).client();
-        let read =
-            eventually("a mended page", || match client.get(format!("{key:02}").as_bytes()) {
-                Err(failure) if failure == unavailable() => None,
-                other => Some(other),
-            });
-        assert_eq!(read, Ok(Some(value(key).into())));
-        eventually("the count", || repairs(cluster.server(number), "page") == 1.0);
+        assert_mended(cluster.server(number), key);
     }
     assert_intact(&cluster, ids);
 }
@@ -110,8 +109,7 @@ fn with_authentication_and_no_peer_certificates_a_member_is_replaced_instead() {
     };
     assert_eq!(statuses(""), [200, 200]);
     assert_eq!(statuses("Origin: http://site.example\r\n"), [403, 403]);
-    add_users(&client);
-    enable(&client);
+    enable_with_users(&client);
     assert_eq!(statuses(""), [403, 200]);
 
     let token = login(cluster.server(2), "root");

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use testkit::etcd::{Cluster, Launch, Server};
+use testkit::etcd::{Launch, Server};
 use testkit::{Scratch, eventually, http};
 
 use crate::corruption::alter;
+use crate::healing::filled_with;
 
 fn page(server: &Server) -> Value {
     serde_json::from_str(&server.page("/debug/self-heal")).expect("JSON")
@@ -29,13 +30,6 @@ fn metrics(server: &Server) -> BTreeMap<String, f64> {
     server.metrics().into_iter().filter_map(|(name, value)| Some((short(name)?, value))).collect()
 }
 
-fn filled(name: &str, flag: &'static str) -> Cluster {
-    let cluster = Cluster::start(name, 3, &[flag]);
-    (0..10).for_each(|number| cluster.put(0, &format!("k{number}")));
-    cluster.agree();
-    cluster
-}
-
 #[test]
 fn a_member_without_self_healing_says_so_and_has_no_such_metrics() {
     let scratch = Scratch::new("heal-status-off");
@@ -48,7 +42,7 @@ fn a_member_without_self_healing_says_so_and_has_no_such_metrics() {
 
 #[test]
 fn the_endpoint_and_the_metrics_show_the_last_hash_check_and_a_replacement() {
-    let mut cluster = filled("heal-status-replaced", "--self-heal");
+    let mut cluster = filled_with("heal-status-replaced", 3, &["--self-heal"]);
     assert_eq!(page(cluster.server(2))["replacements"], 0);
     let old = cluster.id(2);
     cluster.take(2).terminate();
@@ -93,7 +87,7 @@ fn the_endpoint_and_the_metrics_show_the_last_hash_check_and_a_replacement() {
 
 #[test]
 fn an_alarm_shows_in_the_status_and_leaves_the_liveness_check_alone() {
-    let mut cluster = filled("heal-status-alarm", "--self-heal-dry-run");
+    let mut cluster = filled_with("heal-status-alarm", 3, &["--self-heal-dry-run"]);
     cluster.take(2).terminate();
     alter(&cluster.data(2));
     cluster.run(2, 3);

@@ -1,12 +1,10 @@
 //! A member on hosts whose system calls fail in harmless ways, and with an unusual environment.
 
-use std::process::Command;
-
-use api::etcdserverpb as pb;
 use testkit::Scratch;
 use testkit::etcd::Launch;
 
-use crate::support::works;
+use crate::disk::has_strace;
+use crate::support::defragment;
 
 /// Starts a member twice under a wrapper, and uses its files and its endpoints.
 fn serves_under(name: &str, wrapper: &[&str]) {
@@ -21,8 +19,7 @@ fn serves_under(name: &str, wrapper: &[&str]) {
         for _ in 0..3 {
             client.put(key, b"value").expect("a write");
         }
-        let _: pb::DefragmentResponse =
-            client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("defragmented");
+        defragment(&client).expect("defragmented");
         assert!(client.get(b"a").expect("a read").is_some());
         assert!(server.page("/metrics").contains("process_max_fds"));
         assert!(server.page("/debug/vars").contains("cmdline"));
@@ -32,8 +29,7 @@ fn serves_under(name: &str, wrapper: &[&str]) {
 }
 
 fn serves_despite(name: &str, calls: &str, fault: &str) {
-    if !works(Command::new("strace").args(["-e", "trace=none", "true"])) {
-        testkit::skip("no strace, so that no system call can be made to fail");
+    if !has_strace() {
         return;
     }
     let injection = format!("--inject={calls}:{fault}");

@@ -8,8 +8,8 @@ use api::etcdserverpb as pb;
 use testkit::Scratch;
 use testkit::etcd::{Launch, refused};
 
-use crate::checksums::{fill, flip_value, unavailable, value};
-use crate::support::assert_contains;
+use crate::checksums::{assert_corruption_is_not_spread, fill, flip_value, unavailable, value};
+use crate::support::{assert_contains, grant};
 
 const LOADED: &str = "loaded the index cache";
 const SCANNING: &str = "scanning the database";
@@ -33,8 +33,7 @@ fn a_clean_shutdown_spares_the_next_startup_its_scan() {
     let server = launch.start();
     let client = server.client();
     fill(&client);
-    let grant = pb::LeaseGrantRequest { id: 7, ttl: 10_000 };
-    let _: pb::LeaseGrantResponse = client.call("Lease/LeaseGrant", &grant).expect("a lease");
+    grant(&client, 7, 10_000).expect("a lease");
     let put = pb::PutRequest { key: "leased".into(), lease: 7, ..Default::default() };
     let _: pb::PutResponse = client.call("KV/Put", &put).expect("put");
     client.delete(b"05").expect("deleted");
@@ -119,14 +118,7 @@ fn corruption_that_startup_has_not_read_is_neither_served_nor_spread() {
     let server = launch.start();
     let client = server.client();
     assert_eq!(client.get(b"00"), Ok(Some(value(0).into())));
-    let snapshot =
-        client.call::<pb::SnapshotResponse>("Maintenance/Snapshot", &pb::SnapshotRequest {});
-    assert_eq!(snapshot, Err(unavailable()));
-    let hash =
-        client.call::<pb::HashKvResponse>("Maintenance/HashKV", &pb::HashKvRequest::default());
-    assert_eq!(hash, Err(unavailable()));
-    let request = pb::DefragmentRequest {};
-    client.call::<pb::DefragmentResponse>("Maintenance/Defragment", &request).expect_err("damage");
+    assert_corruption_is_not_spread(&client);
     assert_eq!(client.get(b"20"), Err(unavailable()));
     drop(client);
     server.terminate();

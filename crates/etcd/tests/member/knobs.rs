@@ -6,6 +6,8 @@ use knobs::SEED_VARIABLE;
 use testkit::Scratch;
 use testkit::etcd::{Client, Launch};
 
+use crate::support::{compact, defragment};
+
 const KEYS: u8 = 30;
 
 /// Writes every key several times, deletes a third of them, and compacts.
@@ -21,10 +23,8 @@ fn write(client: &Client) {
     let deleted: pb::DeleteRangeResponse =
         client.call("KV/DeleteRange", &deletion).expect("delete");
     assert_eq!(deleted.prev_kvs.len(), 10);
-    let compaction = pb::CompactionRequest { revision: 50, physical: true };
-    let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
-    let _: pb::DefragmentResponse =
-        client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("defragmented");
+    compact(client, 50, true);
+    defragment(client).expect("defragmented");
 }
 
 #[test]

@@ -5,12 +5,11 @@ use std::fs;
 use std::net::TcpStream;
 use std::thread;
 
-use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use testkit::etcd::{Client, Cluster, Failure, Launch, Server, THREADS_VARIABLE};
-use testkit::{Port, Scratch, eventually};
+use testkit::{Port, Scratch, eventually, kv};
 
-use crate::auth::{add_users, enable, login};
+use crate::auth::{enable_with_users, login};
+use crate::memory_lock::kib_in_status;
 
 fn launch(scratch: &Scratch, threads: &str) -> Launch {
     Launch::new(&scratch.data()).env(THREADS_VARIABLE, threads)
@@ -138,8 +137,7 @@ fn full_ports_leave_descriptors_for_files() {
 fn no_thread_has_a_lower_priority() {
     let scratch = Scratch::new("priority");
     let server = Launch::new(&scratch.data()).flags(&["--bcrypt-cost=4"]).start();
-    add_users(&server.client());
-    enable(&server.client());
+    enable_with_users(&server.client());
     login(&server, "root");
     let threads = eventually("the threads have their names", || {
         let threads = threads(&server);
@@ -184,18 +182,10 @@ fn a_quiet_proxy_returns_the_memory_of_a_burst() {
         .flags(&["--endpoints", &member.address])
         .start_waiting();
     proxy.wait_for("started gRPC proxy");
-    let kib = || {
-        let status = fs::read_to_string(format!("/proc/{}/status", proxy.pid())).expect("it lives");
-        let size = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("a size");
-        size.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
-    };
+    let kib = || kib_in_status(&proxy, "RssAnon:");
     let before = kib();
     let client = Client::connect(&port.address());
-    let watch = |number: u32| {
-        let key = format!("{number:4000}").into();
-        let create = RequestUnion::CreateRequest(WatchCreateRequest { key, ..Default::default() });
-        client.stream("Watch/Watch", &WatchRequest { request_union: Some(create) })
-    };
+    let watch = |number| client.stream("Watch/Watch", &kv::watch(format!("{number:4000}"), "", 0));
     let streams: Vec<_> = (0..500).map(watch).collect();
     let peak = kib();
     drop(streams);

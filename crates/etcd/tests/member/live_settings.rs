@@ -1,17 +1,15 @@
 //! Tests settings that change while a member runs.
 
 use std::fs;
-use std::path::Path;
 
 use api::etcdserverpb as pb;
-use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::etcd::{Authority, Launch, Server, with};
 use testkit::{Host, Scratch, eventually};
 
 use crate::activity::{access_lines, logging, request};
-use crate::support::configure;
+use crate::support::{configure, make_pipe};
 
 pub(crate) fn post(server: &Server, body: &Value) -> (u16, String) {
     request(server, "POST /debug/settings", "", &body.to_string())
@@ -26,10 +24,6 @@ fn value(server: &Server, name: &str) -> Value {
     let list: Value = serde_json::from_str(&server.page("/debug/settings")).expect("JSON");
     let mut settings = list["settings"].as_array().expect("a list").iter();
     settings.find(|setting| setting["name"] == name).expect("a setting")["value"].clone()
-}
-
-fn make_pipe(path: &Path) {
-    mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR).expect("a named pipe");
 }
 
 #[test]

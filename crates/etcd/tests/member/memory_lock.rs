@@ -6,16 +6,20 @@ use rustix::process::{Resource, getrlimit};
 use testkit::etcd::{Launch, Server};
 use testkit::{Scratch, eventually};
 
-use crate::support::compact;
+use crate::support::{compact, defragment};
+
+/// A size in the status that the kernel has of a server.
+pub(crate) fn kib_in_status(server: &Server, field: &str) -> i64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("it lives");
+    let size = status.lines().find_map(|line| line.strip_prefix(field)).expect("a size");
+    size.trim_end_matches("kB").trim().parse().expect("a number")
+}
 
 /// Waits until exactly the database is locked, and its size in KiB is in this range.
 fn wait_until_locked(server: &Server, expected: std::ops::Range<i64>) {
     eventually("a locked database", || {
-        let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).ok()?;
-        let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:"))?;
-        let locked = locked.trim_end_matches("kB").trim().parse().ok()?;
-        (expected.contains(&locked) && locked << 10 == server.client().status().db_size)
-            .then_some(())
+        let locked = kib_in_status(server, "VmLck:");
+        expected.contains(&locked) && locked << 10 == server.client().status().db_size
     });
 }
 
@@ -33,7 +37,7 @@ fn the_lock_follows_growth_and_defragmentation() {
 
     let revision = client.put(b"a", b"").expect("written");
     compact(&client, revision, true);
-    client.call::<()>("Maintenance/Defragment", &()).expect("defragmented");
+    defragment(&client).expect("defragmented");
     wait_until_locked(&server, 1..512);
 }
 

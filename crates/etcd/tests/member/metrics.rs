@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use api::etcdserverpb as pb;
 use testkit::etcd::Launch;
 use testkit::{Scratch, eventually};
 
-use crate::support::compact;
+use crate::support::{compact, grant};
 
 #[test]
 fn metrics_have_etcds_names_and_count() {
@@ -81,8 +80,7 @@ fn metrics_report_background_work() {
     let scratch = Scratch::new("background");
     let server = Launch::new(&scratch.data()).flags(&["--snapshot-count=10"]).start();
     let client = server.client();
-    let grant = pb::LeaseGrantRequest { ttl: 600, id: 7 };
-    client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant).expect("grant");
+    grant(&client, 7, 600).expect("grant");
     let mut revision = 0;
     for _ in 0..30 {
         revision = client.put(b"k", b"v").expect("put");
@@ -114,8 +112,7 @@ fn metrics_report_background_work() {
 fn internal_requests_are_counted() {
     let scratch = Scratch::new("own-requests");
     let server = Launch::new(&scratch.data()).start();
-    let grant = pb::LeaseGrantRequest { ttl: 1, id: 7 };
-    server.client().call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant).expect("grant");
+    grant(&server.client(), 7, 1).expect("grant");
     let counts = |metrics: &BTreeMap<String, f64>, prefix: &str| {
         let matching = metrics.iter().filter(|(name, _)| name.starts_with(prefix));
         matching.map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>()

@@ -10,8 +10,11 @@ use api::membershippb::ClusterVersionSetRequest;
 use bytes::Bytes;
 use platform::OsDisk;
 use prost::Message as _;
-use testkit::etcd::{Failure, Launch, Server};
+use testkit::etcd::{Launch, Server};
 use testkit::{End, Scratch, eventually};
+
+use crate::auth::no_user;
+use crate::support::members;
 
 /// A change to a record: bucket, key and new value; `None` deletes the record.
 type RecordChange<'a> = (&'a str, &'a str, Option<&'a str>);
@@ -28,9 +31,11 @@ fn directory(name: &str, flags: &[&str]) -> Scratch {
     scratch
 }
 
-fn change(data: &Path, changes: &[RecordChange<'_>]) {
+/// Changes records in the database of a stopped member.
+pub(crate) fn change(data: &Path, changes: &[RecordChange<'_>]) {
     let path = data.join("member/snap/db");
-    let mut db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).expect("a database");
+    let options = bolt::Options { alloc_bytes: 0, ..bolt::Options::default() };
+    let mut db = bolt::Db::open(OsDisk, &path, options).expect("a database");
     let mut tx = db.begin_write().expect("a transaction");
     for (bucket, key, value) in changes {
         let mut bucket = tx.create_bucket_if_missing(bucket.as_bytes()).expect("a bucket");
@@ -40,12 +45,6 @@ fn change(data: &Path, changes: &[RecordChange<'_>]) {
         }
     }
     tx.commit().expect("committed");
-}
-
-fn members(server: &Server) -> Vec<pb::Member> {
-    let list: Result<pb::MemberListResponse, _> =
-        server.client().call("Cluster/MemberList", &pb::MemberListRequest::default());
-    list.expect("a list").members
 }
 
 /// Checks that the server elects itself and has its data.
@@ -76,7 +75,7 @@ fn a_restored_backup_elects_a_leader() {
     let launch = Launch::new(&scratch.data());
     serves(&launch).kill();
     let server = serves(&launch.flags(&["--force-new-cluster"]));
-    assert_eq!(members(&server).len(), 1);
+    assert_eq!(members(&server.client(), false).expect("a list").len(), 1);
 }
 
 #[test]
@@ -150,8 +149,7 @@ fn authentication_is_not_ignored() {
     change(&scratch.data(), &[("auth", "authEnabled", Some("\u{1}"))]);
     let launch = Launch::new(&scratch.data());
     let server = launch.start();
-    let no_user_error = Failure::Status(3, api::Error::UserEmpty.to_string());
-    assert_eq!(server.client().get(b"a"), Err(no_user_error));
+    assert_eq!(server.client().get(b"a"), Err(no_user()));
     server.terminate();
     change(&scratch.data(), &[("auth", "authEnabled", Some("\0"))]);
     serves(&launch);
@@ -167,7 +165,7 @@ fn a_forced_start_that_fails_leaves_the_wal_unchanged() {
     rejected(&launch, &scratch.data());
     change(&scratch.data(), &[("key", "no revision", None)]);
     let server = serves(&launch);
-    assert_eq!(members(&server).len(), 1);
+    assert_eq!(members(&server.client(), false).expect("a list").len(), 1);
 }
 
 #[test]
@@ -219,7 +217,7 @@ fn a_member_warns_if_rollback_is_or_becomes_impossible() {
 fn members_of_old_releases_are_corrected() {
     let scratch = directory("members", &[]);
     let server = serves(&Launch::new(&scratch.data()));
-    let member = members(&server).remove(0);
+    let member = members(&server.client(), false).expect("a list").remove(0);
     server.terminate();
     let id = member.id;
     let key = format!("{:x}", member.id);
@@ -236,8 +234,8 @@ fn members_of_old_releases_are_corrected() {
     let launch = Launch::new(&scratch.data());
     for _ in 0..2 {
         let server = serves(&launch);
-        let actual: Vec<_> =
-            members(&server).into_iter().map(|member| (member.id, member.is_learner)).collect();
+        let list = members(&server.client(), false).expect("a list");
+        let actual: Vec<_> = list.iter().map(|member| (member.id, member.is_learner)).collect();
         assert_eq!(actual, [(id, false)]);
         server.terminate();
     }

@@ -11,7 +11,7 @@ use api::etcdserverpb::downgrade_request::DowngradeAction;
 use testkit::etcd::{Client, Failure, Launch};
 use testkit::{Scratch, eventually};
 
-use crate::support::{NO_HEALTH_CHECK, with_one_leader};
+use crate::support::{NO_HEALTH_CHECK, try_remove, with_one_leader};
 
 const TWO_LEARNERS: [&str; 2] = ["--max-learners=2", NO_HEALTH_CHECK];
 const UNSAFE_PEERS: &str = "etcd_server_unsafe_peers";
@@ -20,10 +20,6 @@ fn add_learner(client: &Client, url: String) -> Result<u64, Failure> {
     let request = pb::MemberAddRequest { peer_urls: vec![url], is_learner: true };
     let added: pb::MemberAddResponse = client.call("Cluster/MemberAdd", &request)?;
     Ok(added.member.expect("a member").id)
-}
-
-fn remove(client: &Client, id: u64) -> Result<pb::MemberRemoveResponse, Failure> {
-    client.call("Cluster/MemberRemove", &pb::MemberRemoveRequest { id })
 }
 
 fn update(client: &Client, id: u64, urls: &[&str]) -> Result<pb::MemberUpdateResponse, Failure> {
@@ -58,7 +54,7 @@ fn a_second_learner_is_accepted_until_a_member_is_etcd() {
     let client = cluster.server(leader).client();
     add_learner(&client, cluster.peer_url(3)).expect("a first learner");
     let second = add_learner(&client, cluster.peer_url(4)).expect("a second learner");
-    remove(&client, second).expect("removed");
+    try_remove(&client, second).expect("removed");
     assert_eq!(cluster.server(leader).metrics().get(UNSAFE_PEERS), None);
 
     let replaced = cluster.follower();
@@ -113,7 +109,7 @@ fn a_member_at_version_3_5_proposes_nothing_that_stops_etcd() {
     for urls in [&[][..], &[""], &["127.0.0.1"], &["http://127.0.0.1:1", "http://127.0.0.1:1/a"]] {
         assert_eq!(update(&client, voter, urls).err(), failure(3, Error::MemberBadUrls));
     }
-    assert_eq!(remove(&client, voter).err(), failure(2, Error::MemberNotEnoughStarted));
+    assert_eq!(try_remove(&client, voter).err(), failure(2, Error::MemberNotEnoughStarted));
     let action = DowngradeAction::Enable.into();
     let request = pb::DowngradeRequest { action, version: "3.4".to_owned() };
     let downgrade = client.call::<pb::DowngradeResponse>("Maintenance/Downgrade", &request);

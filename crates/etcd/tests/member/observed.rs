@@ -3,13 +3,14 @@
 use std::thread;
 use std::time::Duration;
 
-use api::etcdserverpb as pb;
 use serde_json::Value;
 use testkit::etcd::{Cluster, Launch, Server};
 use testkit::process::Signal;
 use testkit::{End, Scratch, eventually};
 
-use crate::support::{NO_HEALTH_CHECK, NO_SLOW_TRANSFER, freeze, with_one_leader};
+use crate::support::{
+    NO_HEALTH_CHECK, NO_SLOW_TRANSFER, freeze, kill_all, remove_member, with_one_leader,
+};
 
 /// Warnings that etcd also logs during a normal startup, and those that a slow machine causes.
 const USUAL_WARNINGS: [&str; 7] = [
@@ -129,9 +130,7 @@ fn heartbeats_that_leave_late_are_counted_and_logged() {
 fn reads_that_the_leader_does_not_confirm_are_counted_and_logged() {
     let mut cluster = Cluster::start("unconfirmed", 3, &[]);
     let survivor = cluster.leader();
-    for number in (0..3).filter(|number| *number != survivor) {
-        cluster.take(number).kill();
-    }
+    kill_all(&mut cluster, (0..3).filter(|number| *number != survivor));
     let mut server = cluster.take(survivor);
     thread::scope(|scope| {
         let client = server.client();
@@ -159,8 +158,7 @@ fn all_members_are_known_peers_until_they_are_removed() {
     for number in 0..3 {
         assert_eq!(metrics.get(&sample(cluster.id(number))), Some(&1.0));
     }
-    let request = pb::MemberRemoveRequest { id: remote };
-    let _: pb::MemberRemoveResponse = cluster.change(leader, "Cluster/MemberRemove", &request);
+    remove_member(&cluster, leader, remote);
     assert_eq!(cluster.server(leader).metrics().get(&sample(remote)), Some(&0.0));
     cluster.take(removed).wait();
 }

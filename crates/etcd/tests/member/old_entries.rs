@@ -9,9 +9,11 @@ use bytes::Bytes;
 use platform::OsDisk;
 use prost::Message as _;
 use raft::{Entry, HardState};
-use testkit::etcd::{Failure, Launch};
+use testkit::etcd::Launch;
 use testkit::{Scratch, kv};
 use wal::{SnapshotRecord, Wal};
+
+use crate::auth::no_user;
 
 /// Appends committed entries to the WAL of a member that has stopped.
 fn commit(data: &Path, requests: Vec<Vec<u8>>) {
@@ -84,10 +86,9 @@ fn authentication_counts_from_its_entry_on() {
             request(OpRef::AuthEnable(&[])),
         ],
     );
-    let no_user_error = Failure::Status(3, api::Error::UserEmpty.to_string());
     for _ in 0..2 {
         let server = launch.start();
-        assert_eq!(server.client().get(b"secret").as_ref(), Err(&no_user_error));
+        assert_eq!(server.client().get(b"secret"), Err(no_user()));
         server.terminate();
     }
 }

@@ -5,31 +5,23 @@ use std::path::Path;
 use std::process::Command;
 
 use testkit::etcd::{Cluster, refused};
-use testkit::process::output_of;
 use testkit::program;
 
+use crate::migration::change;
 use crate::mixed_cluster::mock_etcd;
-use crate::support::assert_contains;
+use crate::support::{assert_contains, succeed};
 use crate::verdicts::contents;
 
 const OLD: &str = "runs etcd 3.4.23";
 
 /// Leaves the versions of etcd 3.4 in a stopped member's database, and no checksums.
 fn make_old(data: &Path) {
-    let options = bolt::Options { alloc_bytes: 0, ..bolt::Options::default() };
+    change(data, &[("meta", "storageVersion", None), ("cluster", "clusterVersion", Some("3.4.0"))]);
     let path = data.join("member/snap/db");
-    let mut db = bolt::Db::open(platform::OsDisk, &path, options).expect("a database");
-    let mut tx = db.begin_write().expect("a transaction");
-    let mut meta = tx.create_bucket_if_missing(b"meta").expect("a bucket");
-    meta.delete(b"storageVersion").expect("a deletion");
-    let mut cluster = tx.create_bucket_if_missing(b"cluster").expect("a bucket");
-    cluster.put(b"clusterVersion", b"3.4.0").expect("a put");
-    tx.commit().expect("a commit");
-    drop(db);
     let unsealed = path.with_extension("unsealed");
     let mut unseal = Command::new(program("etcdutl"));
     unseal.args(["bbolt", "surgery", "unseal"]).arg(&path).arg("--output").arg(&unsealed);
-    assert_eq!(output_of(&mut unseal).code, 0);
+    succeed(&mut unseal);
     fs::rename(unsealed, path).expect("moved");
     let _ = fs::remove_file(data.join("member/index-cache"));
 }

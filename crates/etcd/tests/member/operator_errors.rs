@@ -9,7 +9,7 @@ use api::etcdserverpb as pb;
 use testkit::etcd::{Cluster, Launch, refused};
 use testkit::{Scratch, eventually};
 
-use crate::support::with_one_leader;
+use crate::support::{empty, kill_all, put_through_each, remove_member, with_one_leader};
 
 /// A member that bootstraps a cluster, with its name, its advertised URLs and its list of members.
 fn initial_member(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> Launch {
@@ -71,43 +71,23 @@ fn the_list_of_members_must_fit_the_member() {
 }
 
 #[test]
-fn a_wiped_member_rejoining_with_its_old_id_exits_and_the_others_continue() {
-    let mut cluster = with_one_leader("lost", 3, &[]);
-    let lost = cluster.follower();
-    for number in 0..20 {
-        cluster.put(number % 3, &format!("k{number}"));
-    }
-    drop(cluster.take(lost).kill());
-    fs::remove_dir_all(cluster.data(lost)).expect("a disk that is lost");
-    let end = cluster.launch(lost, 3, "existing").end();
-    assert!(refused(&end).contains("has already been bootstrapped"), "{}", end.log());
-    for other in cluster.running() {
-        cluster.put(other, &format!("without {other}"));
-    }
-    assert_eq!(cluster.agree(), 22);
-}
-
-#[test]
 fn an_initial_member_with_another_list_does_no_harm() {
     let mut cluster = Cluster::start("disagrees", 3, &[]);
     let misconfigured = cluster.follower();
-    drop(cluster.take(misconfigured).kill());
-    fs::remove_dir_all(cluster.data(misconfigured)).expect("a new member");
+    empty(&mut cluster, misconfigured);
     // It bootstraps a cluster of its own with another ID, and never has a majority.
     let launch =
         cluster.launch(misconfigured, 3, "new").flags(&["--initial-cluster-token", "other"]);
     let mut waiting = launch.start_waiting();
     waiting.wait_for("request sent was ignored by remote peer due to cluster ID mismatch");
-    for other in cluster.running() {
-        cluster.put(other, &format!("without {other}"));
-    }
+    put_through_each(&cluster, "without ");
     let end = waiting.quit();
     assert!(!end.log().contains("ready to serve client requests"), "{}", end.log());
     assert_eq!(cluster.agree(), 2);
 }
 
 /// A value for `--initial-cluster`: each name with the number of its peer URL.
-fn list(cluster: &Cluster, members: &[(&str, usize)]) -> String {
+pub(crate) fn list(cluster: &Cluster, members: &[(&str, usize)]) -> String {
     let each = members.iter().map(|(name, number)| format!("{name}={}", cluster.peer_url(*number)));
     each.collect::<Vec<_>>().join(",")
 }
@@ -136,9 +116,7 @@ fn initial_members_that_disagree_about_the_third_bootstrap_two_clusters() {
     // The third member decides which of the two clusters gets a majority.
     bootstrap(&mut cluster, &[(0, &[]), (2, &[])]);
     minority_member.wait_for_text(&format!("\"remote-peer-server-name\":\"{:x}\"", cluster.id(2)));
-    for number in [0, 2] {
-        cluster.put(number, &format!("without {number}"));
-    }
+    put_through_each(&cluster, "without ");
     assert!(!minority_member.quit().log().contains("ready to serve client requests"));
     // Its data says which cluster it has bootstrapped, so correcting the list does not help.
     let mut minority_member = cluster.launch(1, 3, "new").start_waiting();
@@ -154,8 +132,7 @@ fn initial_members_that_disagree_about_the_third_bootstrap_two_clusters() {
 fn a_member_missing_from_its_own_list_is_rejected_and_the_others_continue() {
     let mut cluster = Cluster::start("not-in-list", 3, &[]);
     let stopped = cluster.follower();
-    drop(cluster.take(stopped).kill());
-    fs::remove_dir_all(cluster.data(stopped)).expect("its data");
+    empty(&mut cluster, stopped);
     let others: Vec<_> = (0..3).filter(|number| *number != stopped).collect();
     let names = others.iter().map(|number| format!("n{number}")).collect::<Vec<_>>();
     let members = [(names[0].as_str(), others[0]), (names[1].as_str(), others[1])];
@@ -166,9 +143,7 @@ fn a_member_missing_from_its_own_list_is_rejected_and_the_others_continue() {
             format!("couldn't find local name \"n{stopped}\" in the initial cluster configuration");
         assert_eq!(refused(&launch.end()), expected);
     }
-    for other in cluster.running() {
-        cluster.put(other, &format!("without {other}"));
-    }
+    put_through_each(&cluster, "without ");
     assert_eq!(cluster.agree(), 2);
 }
 
@@ -194,8 +169,7 @@ fn two_members_of_one_name_are_distinguished_by_their_ids() {
     assert_eq!(cluster.agree(), 3);
     // A name that appears twice in one list means one member with two URLs.
     let twice = list(&cluster, &[("n0", 0), ("n0", 1), ("n2", 2)]);
-    drop(cluster.take(1).kill());
-    fs::remove_dir_all(cluster.data(1)).expect("its data");
+    empty(&mut cluster, 1);
     let launch = cluster.launch(1, 3, "new").flags(&["--name", "n0", "--initial-cluster", &twice]);
     let first = cluster.peer_url(0);
     let second = cluster.peer_url(1);
@@ -233,9 +207,7 @@ fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
     assert_eq!(refused(&launch.end()), expected);
     let launch = cluster.launch(duplicated, 3, "existing").flags(&elsewhere);
     assert_eq!(refused(&launch.end()), expected);
-    for number in 0..3 {
-        cluster.put(number, &format!("k{number}"));
-    }
+    put_through_each(&cluster, "k");
     assert_eq!(cluster.agree(), 4);
 }
 
@@ -247,9 +219,7 @@ fn two_members_do_not_share_a_directory() {
     let data = data.to_str().expect("a path in UTF-8");
     let mut second = cluster.launch(1, 3, "new").flags(&["--data-dir", data]).start_waiting();
     second.wait_for("server has already been initialized");
-    for number in [0, 2] {
-        cluster.put(number, &format!("k{number}"));
-    }
+    put_through_each(&cluster, "k");
     assert!(!second.quit().log().contains("ready to serve client requests"));
     bootstrap(&mut cluster, &[(1, &[])]);
     cluster.put(1, "k1");
@@ -277,9 +247,7 @@ fn a_change_waits_for_a_leader() {
     let ids = [0, 1, 2].map(|number| cluster.id(number));
     let peer_urls = vec![cluster.peer_url(2), "http://127.0.0.1:1".to_owned()];
     let request = pb::MemberUpdateRequest { id: ids[2], peer_urls: peer_urls.clone() };
-    for number in [1, 2] {
-        drop(cluster.take(number).kill());
-    }
+    kill_all(&mut cluster, [1, 2]);
     eventually("loss of the leader", || cluster.server(0).client().status().leader == 0);
     let address = cluster.server(0).address.clone();
     let waiting = thread::spawn(move || {
@@ -300,9 +268,7 @@ fn the_remaining_member_of_two_keeps_serving() {
         cluster.put(0, "both");
         let leader = cluster.leader();
         let stopped = if leader_goes { leader } else { 1 - leader };
-        let request = pb::MemberRemoveRequest { id: cluster.id(stopped) };
-        let removed: pb::MemberRemoveResponse =
-            cluster.change(stopped, "Cluster/MemberRemove", &request);
+        let removed = remove_member(&cluster, stopped, cluster.id(stopped));
         assert_eq!(removed.members.len(), 1);
         let end = cluster.take(stopped).wait();
         assert_eq!(end.code(), 0, "{}", end.log());

@@ -1,9 +1,10 @@
 //! Runs a member on the code that macOS and Windows use instead of the calls and files of Linux.
 #![cfg(debug_assertions)]
 
-use api::etcdserverpb as pb;
 use testkit::etcd::{Client, Launch};
 use testkit::{Scratch, eventually};
+
+use crate::support::defragment;
 
 /// With this many values, the database outgrows its first map.
 const VALUES: u8 = 20;
@@ -29,8 +30,7 @@ fn a_member_grows_defragments_and_recovers_without_what_only_linux_has() {
         client.put(&[number], &value(number)).expect("put");
     }
     check_values(&client);
-    let _: pb::DefragmentResponse =
-        client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("defragmented");
+    defragment(&client).expect("defragmented");
     check_values(&client);
     let revision = client.put(b"last", b"").expect("put");
     assert_eq!(server.metrics()["etcd_server_has_leader"], 1.0);

@@ -1,22 +1,18 @@
 //! Tests what each of the server's ports serves, and when. All of it is as in etcd 3.7.5.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 
 use testkit::etcd::{Client, Failure, Launch, Server};
-use testkit::{Host, PATIENCE, Scratch, eventually, http};
+use testkit::{Host, Scratch, eventually, http};
+
+use crate::tls_ports::read_until_closed;
 
 /// Sends a request, and returns everything that comes back until the server closes the connection.
 fn response(address: &str, request: &[u8]) -> String {
     let mut socket = TcpStream::connect(address).expect("connect");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket.write_all(request).expect("send");
-    let mut bytes = Vec::new();
-    // If the server closes the connection before it has read everything, the connection is reset.
-    let end = socket.read_to_end(&mut bytes);
-    let is_open = end.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-    assert!(!is_open, "waited in vain for {address} to close the connection");
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy(&read_until_closed(socket)).into_owned()
 }
 
 /// The response status for `METHOD /path [body]`; `-` if there is no response.

@@ -4,13 +4,13 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction::Activate;
 use pb::request_op::Request;
 use serde_json::json;
-use testkit::etcd::{Client, Failure, Launch, Server, THREADS_VARIABLE};
+use testkit::etcd::{Client, Launch, Server, THREADS_VARIABLE};
 use testkit::{Scratch, eventually, kv};
 
-use crate::auth::{add_users, enable, login};
+use crate::auth::{denied, enable_with_users, login};
 use crate::auto_free::no_space;
 use crate::live_settings::{post, set};
-use crate::support::{assert_contains, change_alarm};
+use crate::support::{assert_contains, change_alarm, grant};
 
 fn wait_for_count(server: &Server) {
     let counting = || server.metrics().get("etcd_server_prefix_quota_counting").copied();
@@ -76,14 +76,10 @@ fn a_rejection_shows_another_user_nothing_about_the_keys() {
     wait_for_count(&server);
     let client = server.client();
     client.put(b"/a/1", b"").expect("a put");
-    add_users(&client);
-    enable(&client);
+    enable_with_users(&client);
     let put = |user, key: &[u8]| server.client().with(&login(&server, user)).put(key, b"");
     for key in [b"/a/1", b"/a/2"] {
-        assert_eq!(
-            put("alice", key),
-            Err(Failure::Status(7, api::Error::PermissionDenied.to_string()))
-        );
+        assert_eq!(put("alice", key), Err(denied()));
     }
     assert_eq!(put("root", b"/a/2"), Err(no_space()));
 }
@@ -122,24 +118,19 @@ fn values_that_many_connections_store_again_count_also_after_a_restart() {
     assert_contains(&server.terminate().log(), "written= begins at zero");
 }
 
-fn grant(client: &Client) -> Result<pb::LeaseGrantResponse, Failure> {
-    client.call("Lease/LeaseGrant", &pb::LeaseGrantRequest { ttl: 3600, id: 0 })
-}
-
 #[test]
 fn a_full_tenant_gets_no_lease_until_it_has_space() {
     let scratch = Scratch::new("prefix-quotas-leases");
     let flags = ["--prefix-quotas=a keys=1", "--bcrypt-cost=4"];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
     wait_for_count(&server);
-    add_users(&server.client());
-    enable(&server.client());
+    enable_with_users(&server.client());
     let [alice, root] = ["alice", "root"].map(|user| server.client().with(&login(&server, user)));
     alice.put(b"a1", b"").expect("a put");
-    assert_eq!(grant(&alice).err(), Some(no_space()));
-    grant(&root).expect("root may write elsewhere");
+    assert_eq!(grant(&alice, 0, 3600).err(), Some(no_space()));
+    grant(&root, 0, 3600).expect("root may write elsewhere");
     alice.delete(b"a1").expect("a deletion");
-    grant(&alice).expect("there is room again");
+    grant(&alice, 0, 3600).expect("there is room again");
 }
 
 #[test]
@@ -148,7 +139,7 @@ fn the_log_says_when_leases_fill_the_database() {
     let mut server = Launch::new(&scratch.data()).flags(&["--unsafe-no-fsync"]).start();
     let client = server.client();
     for _ in 0..1000 {
-        grant(&client).expect("a lease");
+        grant(&client, 0, 3600).expect("a lease");
     }
     change_alarm(&client, Activate, 1, pb::AlarmType::Nospace);
     server.wait_for_text("leases fill the database");

@@ -12,6 +12,8 @@ use serde_json::Value;
 use testkit::etcd::Launch;
 use testkit::{End, PATIENCE, Port, Scratch, eventually};
 
+use crate::support::members;
+
 fn bare(scratch: &Scratch, flags: &[&str]) -> End {
     Launch::bare(scratch.path()).flags(flags).end()
 }
@@ -150,7 +152,7 @@ fn environment_and_file_stand_for_flags() {
         .flags(&["--config-file", path, "--name=from-flag"])
         .env("ETCD_QUOTA_BACKEND_BYTES", "1")
         .start();
-    let listed = member(&server.client());
+    let listed = &members(&server.client(), false).expect("a list")[0];
     assert_eq!(listed.name, "from-file");
     assert_eq!(listed.client_urls, ["http://127.0.0.1:7"]);
     assert_eq!(server.client().status().db_size_quota, 123_456_789);
@@ -164,7 +166,7 @@ fn environment_and_file_stand_for_flags() {
         .env("ETCD_LISTEN_PEER_URLS", "http://127.0.0.1:0")
         .env("ETCD_NOPE", "1")
         .start();
-    assert_eq!(member(&server.client()).name, "from-flag");
+    assert_eq!(members(&server.client(), false).expect("a list")[0].name, "from-flag");
     let end = server.terminate();
     assert!(end.log().contains("unrecognized environment variable"), "{}", end.log());
     assert!(scratch.join("env/member/snap/db").exists());
@@ -173,13 +175,6 @@ fn environment_and_file_stand_for_flags() {
     let end = bare(&scratch, &["--config-file", path]);
     assert_eq!(end.code(), 1);
     assert_eq!(end.errors(), ["both --discovery-token and --discovery-endpoints must be set"]);
-}
-
-fn member(client: &testkit::etcd::Client) -> api::etcdserverpb::Member {
-    let request = api::etcdserverpb::MemberListRequest::default();
-    let response: api::etcdserverpb::MemberListResponse =
-        client.call("Cluster/MemberList", &request).expect("member list");
-    response.members.into_iter().next().expect("a member")
 }
 
 #[test]

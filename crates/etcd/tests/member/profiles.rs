@@ -16,7 +16,7 @@ use testkit::etcd::{Cluster, Launch, with};
 use testkit::process::succeed;
 use testkit::{PATIENCE, Scratch, eventually, http};
 
-use crate::auth::{PASSWORD, add_users, enable};
+use crate::auth::{PASSWORD, enable_with_users};
 
 const PROFILE: &str = "/debug/pprof/profile";
 
@@ -115,8 +115,7 @@ fn a_bundle_has_no_secret_and_says_what_it_lacks_without_a_quorum() {
     let peer_urls = vec![cluster.peer_url(2).replace("://", &format!("://user:{marker}@"))];
     let update = pb::MemberUpdateRequest { id: cluster.id(2), peer_urls };
     let _: pb::MemberUpdateResponse = cluster.change(0, "Cluster/MemberUpdate", &update);
-    add_users(&client);
-    enable(&client);
+    enable_with_users(&client);
     let scratch = Scratch::new("bundles");
 
     let with_profiles = ["--profile-seconds=1", "--command-timeout=30s"];

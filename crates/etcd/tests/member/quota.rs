@@ -8,7 +8,7 @@ use testkit::{eventually, kv};
 
 use crate::auto_free::no_space;
 use crate::corruption::alarms;
-use crate::support::{change_alarm, compact};
+use crate::support::{change_alarm, compact, defragment, grant};
 
 const NOSPACE: i32 = pb::AlarmType::Nospace as i32;
 
@@ -34,11 +34,7 @@ fn one_member_over_its_quota_stops_writes_on_all() {
         let server = cluster.server(through);
         let client = server.client();
         assert_eq!(client.put(b"k", b"v"), Err(no_space()));
-        let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
-        assert_eq!(
-            client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant),
-            Err(no_space())
-        );
+        assert_eq!(grant(&client, 0, 60), Err(no_space()));
         assert!(client.get(b"fill0").expect("a read").is_some());
         client.delete(format!("fill{}", through + 1).as_bytes()).expect("deletes free room");
         assert!(server.page_with("/health", 503).contains("ALARM NOSPACE"));
@@ -49,8 +45,7 @@ fn one_member_over_its_quota_stops_writes_on_all() {
         client.call("KV/DeleteRange", &everything).expect("gone");
     let revision = deleted.header.expect("a header").revision;
     compact(&client, revision, true);
-    let _: pb::DefragmentResponse =
-        client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("smaller");
+    defragment(&client).expect("smaller");
     let other = cluster.server((small + 1) % 3).client();
     change_alarm(&other, Deactivate, id, pb::AlarmType::Nospace);
     for through in 0..3 {

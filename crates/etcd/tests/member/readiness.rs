@@ -2,6 +2,8 @@
 
 use testkit::etcd::Cluster;
 
+use crate::support::kill_all;
+
 #[test]
 fn replaying_an_old_publication_does_not_make_a_member_ready() {
     let mut cluster = Cluster::start("old-publication", 2, &["--backend-batch-interval=1h"]);
@@ -9,9 +11,7 @@ fn replaying_an_old_publication_does_not_make_a_member_ready() {
     cluster.stop(0);
     cluster.run(0, 2);
     cluster.put(0, "k");
-    for number in 0..2 {
-        drop(cluster.take(number).kill());
-    }
+    kill_all(&mut cluster, 0..2);
     let mut alone = cluster.launch(0, 2, "existing").start_waiting();
     for _ in 0..2 {
         alone.wait_for_text("is starting a new election");

@@ -73,7 +73,6 @@ fn the_probe_can_also_wait_for_authentication() {
     let server = Launch::new(&scratch.data()).flags(&["--bcrypt-cost=4"]).start();
     let probe = format!("{PROBE}&include=authentication");
     assert!(server.page_with(&probe, 503).contains("[-]authentication failed"));
-    crate::auth::add_users(&server.client());
-    crate::auth::enable(&server.client());
+    crate::auth::enable_with_users(&server.client());
     eventually("readiness", || http(&server.address, &format!("GET {probe}")).0 == 200);
 }

@@ -1,17 +1,16 @@
 //! Tests automatic restarts, and startups with `--force-new-cluster` that could not serve clients.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, thread};
 
-use api::etcdserverpb as pb;
-use rustix::fs::{CWD, Mode, mkfifoat};
 use testkit::etcd::{Cluster, Launch, refused};
-use testkit::process::{self, Output};
-use testkit::{PATIENCE, Process, Scratch, eventually, must, program};
+use testkit::process::output_of;
+use testkit::{Process, Scratch, eventually, must, program};
 
-use crate::standby::{etcdctl, standby};
+use crate::standby::{add_learner, etcdctl, standby};
+use crate::support::{assert_contains, make_pipe, succeed};
+use crate::verdicts::contents;
 
 const SECRET: &str =
     "a-key-for-tokens-that-is-long-enough-for-any-method-and-that-no-other-process-sees";
@@ -20,9 +19,7 @@ const SECRET: &str =
 fn with_learner(name: &str, flags: &[&'static str]) -> Cluster {
     let cluster = Cluster::start(name, 1, &[&["--strict-reconfig-check=false"], flags].concat());
     cluster.put(0, "kept");
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
-    let add = || cluster.server(0).client().call("Cluster/MemberAdd", &request).ok();
-    let _: pb::MemberAddResponse = eventually("a learner", add);
+    add_learner(&cluster, 1);
     cluster
 }
 
@@ -30,18 +27,14 @@ fn failover_command(cluster: &Cluster) -> Command {
     etcdctl(cluster, 1..2, "standby takeover --yes")
 }
 
-fn try_failover(cluster: &Cluster) -> Output {
-    must(process::run(&mut failover_command(cluster), b"", PATIENCE))
-}
-
 fn fail_over(cluster: &Cluster) {
-    must(try_failover(cluster).success("a failover"));
+    succeed(&mut failover_command(cluster));
     assert_eq!(cluster.server(1).client().get(b"kept"), Ok(Some("v".into())));
 }
 
 /// Makes a named pipe that gives this text to its first reader.
 fn write_to_fifo(path: PathBuf, text: String) {
-    mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR).expect("a named pipe");
+    make_pipe(&path);
     thread::spawn(move || fs::write(path, text));
 }
 
@@ -113,27 +106,10 @@ fn a_standby_whose_data_directory_was_exchanged_rejects_a_failover() {
     cluster.take(0).kill();
     fs::rename(cluster.data(1), cluster.scratch.join("original")).expect("moved");
     fs::rename(cluster.data(0), cluster.data(1)).expect("moved");
-    let output = try_failover(&cluster);
+    let output = output_of(&mut failover_command(&cluster));
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        text.contains("is not the database that the member runs on"),
-        "exit {}: {text}",
-        output.code
-    );
+    assert_contains(&text, "is not the database that the member runs on");
     assert!(!cluster.data(1).join("member/takeover").exists());
-}
-
-fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut all = BTreeMap::new();
-    for entry in fs::read_dir(dir).expect("a folder") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            all.extend(contents(&path));
-        } else {
-            all.insert(path.clone(), fs::read(path).expect("a file"));
-        }
-    }
-    all
 }
 
 #[test]

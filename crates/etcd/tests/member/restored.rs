@@ -4,17 +4,12 @@ use std::fs;
 use std::process::Command;
 
 use testkit::etcd::{Cluster, Server};
-use testkit::process::output_of;
 use testkit::{initial_cluster, program};
 
+use crate::support::{empty, start_all, succeed};
 use crate::waiting::await_reason;
 
 const SNAPSHOT: &str = "snapshot.db";
-
-fn run(command: &mut Command) {
-    let output = output_of(command);
-    assert_eq!(output.code, 0, "{}", String::from_utf8_lossy(&output.stderr));
-}
 
 /// Three members that have saved a snapshot with the key `saved`.
 fn with_snapshot(name: &str, flags: &[&'static str]) -> Cluster {
@@ -23,7 +18,7 @@ fn with_snapshot(name: &str, flags: &[&'static str]) -> Cluster {
     cluster.agree();
     let mut save = Command::new(program("etcdctl"));
     save.args(["--endpoints", &cluster.endpoint(0), "snapshot", "save"]);
-    run(save.arg(cluster.scratch.join(SNAPSHOT)));
+    succeed(save.arg(cluster.scratch.join(SNAPSHOT)));
     cluster
 }
 
@@ -38,13 +33,8 @@ fn restore(cluster: &mut Cluster, indexes: &[usize]) {
         restore.args(["snapshot", "restore"]).arg(cluster.scratch.join(SNAPSHOT));
         restore.args(["--name", &place.name(), "--initial-cluster", &initial_cluster(&places)]);
         restore.args(["--initial-advertise-peer-urls", &place.peer_url()]);
-        run(restore.arg("--data-dir").arg(place.data()));
+        succeed(restore.arg("--data-dir").arg(place.data()));
     }
-}
-
-fn start(cluster: &mut Cluster, indexes: &[usize]) {
-    cluster
-        .start_together(indexes.iter().copied(), |cluster, index| cluster.launch(index, 3, "new"));
 }
 
 fn revision(cluster: &Cluster, index: usize) -> i64 {
@@ -63,13 +53,13 @@ fn each_restore_of_one_snapshot_exceeds_the_earlier_ones_also_beside_a_missed_me
         cluster.agree();
         let seen = revision(&cluster, 0);
         restore(&mut cluster, restored);
-        start(&mut cluster, restored);
+        start_all(&mut cluster, restored);
         assert!(revision(&cluster, 1) > seen);
         assert!(has(&cluster, 1, "saved") && !has(&cluster, 1, "lost"));
     }
     cluster.server_mut(2).wait_for_text("cluster ID mismatch");
     restore(&mut cluster, &[2]);
-    start(&mut cluster, &[2]);
+    start_all(&mut cluster, &[2]);
     assert_eq!(revision(&cluster, 2), revision(&cluster, 0));
 }
 
@@ -78,7 +68,7 @@ fn a_member_that_a_restore_has_missed_says_that_it_is_kept_out() {
     let mut cluster = with_snapshot("restore-missed", &[]);
     cluster.stop(2);
     restore(&mut cluster, &[0, 1]);
-    start(&mut cluster, &[0, 1]);
+    start_all(&mut cluster, &[0, 1]);
     let _missed = cluster.launch(2, 3, "existing").start_waiting();
     await_reason(&cluster.endpoint(2), &[], "this member is kept out");
 }
@@ -87,24 +77,21 @@ fn a_member_that_a_restore_has_missed_says_that_it_is_kept_out() {
 fn members_that_have_never_run_together_are_a_majority() {
     let mut cluster = with_snapshot("restore-late", &[]);
     restore(&mut cluster, &[0, 1, 2]);
-    start(&mut cluster, &[0, 1]);
+    start_all(&mut cluster, &[0, 1]);
     cluster.stop(1);
-    start(&mut cluster, &[2]);
+    start_all(&mut cluster, &[2]);
     cluster.put(2, "acknowledged");
     drop(cluster.take(0).kill());
-    start(&mut cluster, &[1]);
+    start_all(&mut cluster, &[1]);
     assert!(has(&cluster, 1, "acknowledged"));
 }
 
 #[test]
 fn empty_members_with_self_healing_copy_the_only_restored_one() {
     let mut cluster = with_snapshot("restore-copied", &["--self-heal"]);
-    for index in [1, 2] {
-        drop(cluster.take(index).kill());
-        fs::remove_dir_all(cluster.data(index)).expect("a directory");
-    }
+    (1..3).for_each(|index| empty(&mut cluster, index));
     restore(&mut cluster, &[0]);
-    start(&mut cluster, &[0, 1, 2]);
+    start_all(&mut cluster, &[0, 1, 2]);
     assert!((0..3).all(|index| has(&cluster, index, "saved")));
 }
 
@@ -125,7 +112,7 @@ fn members_that_were_restored_without_a_record_keep_their_revision() {
     let saved = revision(&cluster, 0);
     restore(&mut cluster, &[0, 1, 2]);
     fs::remove_file(cluster.data(0).join("member/restore")).expect("a record");
-    start(&mut cluster, &[0, 1]);
-    start(&mut cluster, &[2]);
+    start_all(&mut cluster, &[0, 1]);
+    start_all(&mut cluster, &[2]);
     assert_eq!(revision(&cluster, 2), saved + 1_000_000_000);
 }

@@ -5,11 +5,6 @@ use std::fs;
 use testkit::Scratch;
 use testkit::etcd::Launch;
 
-/// A member that learns from its file or environment alone where to listen.
-fn bare(scratch: &Scratch) -> Launch {
-    Launch::bare(scratch.path())
-}
-
 /// The configuration file with which k3s and RKE2 start etcd, including the values that they leave
 /// empty.
 #[test]
@@ -31,7 +26,8 @@ name: n1
 peer-transport-security:
 ";
     fs::write(scratch.join("config"), text).expect("a file");
-    let server = bare(&scratch).flags(&["--config-file=config", "--name=other"]).start();
+    let server =
+        Launch::bare(scratch.path()).flags(&["--config-file=config", "--name=other"]).start();
     server.client().put(b"k", b"v").expect("a write");
     let end = server.terminate();
     for part in ["loaded server configuration", r#""name":"n1""#, r#""election-timeout":"5s""#] {
@@ -43,7 +39,7 @@ peer-transport-security:
 #[test]
 fn environment_variables_can_set_every_option() {
     let scratch = Scratch::new("environment");
-    let mut launch = bare(&scratch);
+    let mut launch = Launch::bare(scratch.path());
     for (name, value) in [
         ("ETCD_VERSION", "v3.5.9"),
         ("ETCD_IMAGE", "quay.io/x@sha256:0"),
@@ -69,12 +65,12 @@ fn one_start_reports_all_errors() {
     let scratch = Scratch::new("wrong");
     let text = "cert-file: a\npre-vote: maybe\nsnapshot-count: many\n";
     fs::write(scratch.join("config"), text).expect("a file");
-    let end = bare(&scratch).flags(&["--config-file", "config"]).end();
+    let end = Launch::bare(scratch.path()).flags(&["--config-file", "config"]).end();
     assert_eq!(end.code(), 1);
     for part in ["line 2: pre-vote", "maybe", "line 3: snapshot-count", "many", "0 or more"] {
         assert!(end.log().contains(part), "{part} is not in\n{}", end.log());
     }
-    let end = bare(&scratch).flags(&["--discovery-token=a", "--logger=b"]).end();
+    let end = Launch::bare(scratch.path()).flags(&["--discovery-token=a", "--logger=b"]).end();
     assert_eq!(
         end.errors(),
         [

@@ -5,21 +5,21 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use testkit::etcd::embedded::run;
-use testkit::etcd::{Client, Cluster, Failure, Launch, Outcome, refused};
+use testkit::etcd::{Client, Cluster, Failure, Outcome, refused};
 use testkit::grpc::{Connection, Windows};
-use testkit::{Scratch, eventually, eventually_within, http, in_time};
+use testkit::{eventually, eventually_within, http, in_time};
 use tokio::net::TcpStream;
 
+use crate::operator_errors::list;
 use crate::support::{
-    NO_HEALTH_CHECK, add_learner, add_member, assert_contains, wait_until_known, with_one_leader,
+    NO_HEALTH_CHECK, add_learner, add_member, assert_contains, empty, kill_all, promote_member,
+    put_through_each, remove_member, wait_until_known, with_one_leader,
 };
 
 #[test]
 fn a_cluster_of_three_survives_the_loss_of_any_member() {
     let mut cluster = Cluster::start("three", 3, &[]);
-    for number in 0..3 {
-        cluster.put(number, &format!("k{number}"));
-    }
+    put_through_each(&cluster, "k");
     assert_eq!(cluster.agree(), 3);
     for round in 0..3 {
         let leader = cluster.leader();
@@ -34,9 +34,7 @@ fn a_cluster_of_three_survives_the_loss_of_any_member() {
                 drop(cluster.take(follower).kill());
             }
         }
-        for number in cluster.running() {
-            cluster.put(number, &format!("without {round} {number}"));
-        }
+        put_through_each(&cluster, &format!("without {round} "));
         let stopped = (0..3).find(|number| !cluster.running().contains(number)).expect("one");
         cluster.run(stopped, 3);
         let client = cluster.server(stopped).client();
@@ -121,16 +119,13 @@ fn members_come_and_go() {
     assert_eq!(learner.put(b"k", b"v"), Err(rejected));
     assert!(learner.status().is_learner);
 
-    let request = pb::MemberPromoteRequest { id };
-    let promoted: pb::MemberPromoteResponse =
-        cluster.change(follower, "Cluster/MemberPromote", &request);
+    let promoted = promote_member(&cluster, follower, id);
     assert!(promoted.members.iter().all(|member| !member.is_learner));
     cluster.put(3, "after");
     assert_eq!(cluster.agree(), 2);
 
     let leader = cluster.leader();
-    let request = pb::MemberRemoveRequest { id: cluster.id(leader) };
-    let removed: pb::MemberRemoveResponse = cluster.change(3, "Cluster/MemberRemove", &request);
+    let removed = remove_member(&cluster, 3, cluster.id(leader));
     assert_eq!(removed.members.len(), 3);
     let end = cluster.take(leader).wait();
     let removal = "the member has been permanently removed from the cluster";
@@ -154,8 +149,7 @@ fn a_removed_url_can_be_added_again_at_once() {
     let cluster = Cluster::start("add-again", 1, &[]);
     for _ in 0..5 {
         let id = add_member(&cluster, 0, 1, true).member.expect("a member").id;
-        let request = pb::MemberRemoveRequest { id };
-        cluster.change::<pb::MemberRemoveResponse>(0, "Cluster/MemberRemove", &request);
+        remove_member(&cluster, 0, id);
     }
 }
 
@@ -325,9 +319,7 @@ fn force_new_cluster_restarts_one_member_alone() {
     // Neither the WAL nor the database shows this last entry as committed.
     cluster.put(0, "k");
     let id = cluster.id(0);
-    for number in 0..3 {
-        drop(cluster.take(number).kill());
-    }
+    kill_all(&mut cluster, 0..3);
     let launch = cluster.launch(0, 3, "new").flags(&["--force-new-cluster"]);
     cluster.insert(0, launch.start());
     let list = cluster.list(0);
@@ -351,43 +343,24 @@ fn a_non_member_is_rejected() {
             && text.ends_with("}: member count is unequal"),
         "{text}"
     );
-    let mut other = cluster.launch(3, 2, "existing");
-    other = other.flags(&["--initial-cluster"]).flags(&[&format!(
-        "n0={},n1={},n3={}",
-        cluster.peer_url(0),
-        cluster.peer_url(1),
-        cluster.peer_url(3)
-    )]);
+    let initial = list(&cluster, &[("n0", 0), ("n1", 1), ("n3", 3)]);
+    let other = cluster.launch(3, 2, "existing").flags(&["--initial-cluster", &initial]);
     let text = refused(&other.end());
     assert!(text.contains("PeerURLs: no match found for existing member ("), "{text}");
 
     let id = cluster.id(2);
     // The new process may query any member, so all must know that this one has started.
     cluster.agree();
-    drop(cluster.take(2).kill());
-    std::fs::remove_dir_all(cluster.data(2)).expect("a disk that is lost");
+    empty(&mut cluster, 2);
     let text = refused(&cluster.launch(2, 3, "new").end());
     assert_eq!(text, format!("member {id:x} has already been bootstrapped"));
 
-    for number in 0..2 {
-        drop(cluster.take(number).kill());
-    }
+    kill_all(&mut cluster, 0..2);
     let text = refused(&cluster.launch(2, 3, "existing").end());
     assert_eq!(
         text,
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
     );
-}
-
-#[test]
-fn a_member_that_waits_for_others_can_be_stopped() {
-    let scratch = Scratch::new("waits");
-    let list = "default=http://127.0.0.1:0,other=http://127.0.0.1:1";
-    let launch = Launch::new(&scratch.data())
-        .flags(&["--initial-advertise-peer-urls", "http://127.0.0.1:0"])
-        .flags(&["--initial-cluster", list]);
-    let end = launch.start_and_signal(rustix::process::Signal::TERM);
-    assert_eq!(end.signal(), Some(15), "{}", end.log());
 }
 
 #[test]

@@ -6,18 +6,17 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::request_op::Request::RequestRange;
 use serde_json::{Value, json};
 use testkit::etcd::{Failure, Launch};
-use testkit::{Scratch, eventually, kv};
+use testkit::{End, Scratch, eventually, kv};
 
-use crate::support::with_one_leader;
+use crate::support::{kill_all, with_one_leader};
 
 fn range(key: &'static str, revision: i64, serializable: bool) -> pb::RangeRequest {
     pb::RangeRequest { key: key.into(), revision, serializable, ..Default::default() }
 }
 
 /// The fields of all log lines with this message, except those that differ between runs.
-fn lines(log: &[String], message: &str) -> Vec<Value> {
-    let lines = log.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let mut matching: Vec<Value> = lines.filter(|line| line["msg"] == message).collect();
+fn lines(end: &End, message: &str) -> Vec<Value> {
+    let mut matching = crate::advice::lines(end, message);
     for line in &mut matching {
         let fields = line.as_object_mut().expect("an object");
         for name in ["level", "ts", "caller", "msg", "start time", "time spent", "took"] {
@@ -43,9 +42,9 @@ fn slow_requests_are_logged_with_their_contents() {
     client.call::<pb::TxnResponse>("KV/Txn", &txn).expect("txn");
     client.delete(b"key").expect("delete");
     let slow = server.metrics()["etcd_server_slow_apply_total"];
-    let log = server.terminate().lines;
+    let end = server.terminate();
 
-    let stats = lines(&log, "request stats");
+    let stats = lines(&end, "request stats");
     let remote = stats[0]["remote"].as_str().expect("an address").to_owned();
     assert!(remote.starts_with("127.0.0.1:"), "{remote}");
     let expected = |path: &str, request: [i64; 2], response: [i64; 2], content: &str| {
@@ -75,7 +74,7 @@ fn slow_requests_are_logged_with_their_contents() {
     );
     assert!(size(1) > 20 && size(1) == size(2), "{stats:?}");
 
-    let reads = lines(&log, "apply request took too long");
+    let reads = lines(&end, "apply request took too long");
     let reads: Vec<&Value> = reads.iter().filter(|line| line["prefix"] != "").collect();
     let range_summary = "range_response_count:1";
     for (read, (prefix, response, error)) in reads.iter().zip([
@@ -98,9 +97,7 @@ fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
     let mut cluster = with_one_leader("slow-steps", 3, &["--election-timeout=10000"]);
     let leader = cluster.leader();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
-    for number in others {
-        drop(cluster.take(number).kill());
-    }
+    kill_all(&mut cluster, others);
     let mut server = cluster.take(leader);
     let revision = thread::scope(|scope| {
         let writer = server.client();
@@ -114,7 +111,7 @@ fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
         cluster.restart(others[0]);
         put.join().expect("the writer")
     });
-    let traces = lines(&server.quit().lines, "trace");
+    let traces = lines(&server.quit(), "trace");
 
     let put = format!("{{key:written; req_size:17; response_revision:{revision}; }}");
     for (operation, detail, step) in [

@@ -6,10 +6,11 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction::Deactivate;
 use serde_json::{Value, json};
 use testkit::etcd::{Client, Cluster, Launch};
-use testkit::{Scratch, eventually, http, http_with};
+use testkit::{Scratch, eventually, http};
 
 use crate::auto_free::no_space;
-use crate::support::{change_alarm, compact, with_one_leader, works};
+use crate::live_settings::set;
+use crate::support::{change_alarm, compact, defragment, with_one_leader, works};
 
 const FINISHED: &str = "finished defragmenting directory";
 
@@ -37,8 +38,7 @@ fn compact_defragment_and_disarm_free_a_full_database() {
 
         let header = client.status().header.expect("a header");
         compact(&client, header.revision, false);
-        let _: pb::DefragmentResponse =
-            client.call("Maintenance/Defragment", &pb::DefragmentRequest {}).expect("smaller");
+        defragment(&client).expect("smaller");
         change_alarm(&client, Deactivate, header.member_id, pb::AlarmType::Nospace);
         let size = client.status().db_size;
         assert!(size < 400_000, "20 rows of 4 kB take {size} bytes");
@@ -133,10 +133,7 @@ fn members_without_slots_do_not_hold_up_the_others() {
         );
     }
     let set_ratio = |cluster: &Cluster, ratio: &str, status: u16| {
-        let body = json!({"set": {"auto-defrag-ratio": ratio}}).to_string();
-        let address = &cluster.server(0).address;
-        let (code, text) = http_with(address, "POST /debug/settings", "", &body);
-        assert_eq!(code, 200, "{text}");
+        set(cluster.server(0), &json!({"auto-defrag-ratio": ratio}));
         eventually("the page follows the ratio", || {
             peer_request(cluster, "GET", "/members/defrag").0 == status
         });
@@ -189,18 +186,15 @@ fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     let Some(launch) = on_small_disk(&scratch, 200) else { return };
     let server = launch.start();
     let client = server.client();
-    let defragment = || {
-        client.call::<pb::DefragmentResponse>("Maintenance/Defragment", &pb::DefragmentRequest {})
-    };
     for key in 0..160 {
         client.put(&[key], &vec![key; 256 << 10]).expect("a put");
     }
-    let rejected = format!("{:?}", defragment().expect_err("the copy does not fit"));
+    let rejected = format!("{:?}", defragment(&client).expect_err("the copy does not fit"));
     assert!(rejected.contains("the database is unchanged; make room"), "{rejected}");
 
     let revision = (1..160).fold(0, |_, key| client.delete(&[key]).expect("a deletion"));
     compact(&client, revision, false);
-    defragment().expect("a small copy fits");
+    defragment(&client).expect("a small copy fits");
     assert_eq!(client.get(&[0]).expect("a read"), Some(vec![0; 256 << 10].into()));
 }
 

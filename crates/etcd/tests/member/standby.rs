@@ -35,7 +35,7 @@ fn sites(name: &str, voters: usize, standbys: usize, flags: &[&'static str]) -> 
 }
 
 /// Returns the new member's ID.
-fn add_learner(cluster: &Cluster, number: usize) -> u64 {
+pub(crate) fn add_learner(cluster: &Cluster, number: usize) -> u64 {
     let request =
         pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
     let add = || cluster.server(0).client().call("Cluster/MemberAdd", &request).ok();
@@ -107,11 +107,6 @@ fn raise_alarm(cluster: &Cluster, alarm: pb::AlarmType) {
     let action = pb::alarm_request::AlarmAction::Activate.into();
     let request = pb::AlarmRequest { action, member_id: cluster.id(0), alarm: alarm.into() };
     let _: pb::AlarmResponse = cluster.change(1, "Maintenance/Alarm", &request);
-}
-
-fn grant(client: &Client, ttl: i64) -> i64 {
-    let granted = client.call("Lease/LeaseGrant", &pb::LeaseGrantRequest { ttl, id: 0 });
-    granted.map(|lease: pb::LeaseGrantResponse| lease.id).expect("a lease")
 }
 
 /// Renews a lease, and returns its TTL.

@@ -6,8 +6,10 @@ use std::path::Path;
 use std::process::Command;
 
 use testkit::etcd::Launch;
-use testkit::process::{Output, output_of};
 use testkit::{Scratch, program};
+
+use crate::support::{code_and_text, succeed};
+use crate::verdicts::verify;
 
 /// Unpacks a directory of an archive in `fixtures`.
 fn unpack(archive: &str, name: &str) -> Scratch {
@@ -15,19 +17,8 @@ fn unpack(archive: &str, name: &str) -> Scratch {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(fixtures.join(format!("{archive}.tar.gz"))).arg("-C").arg(scratch.path());
-    succeeded(output_of(tar.args(["--no-same-owner", "--strip-components=1", name])));
+    succeed(tar.args(["--no-same-owner", "--strip-components=1", name]));
     scratch
-}
-
-/// The output of a command that must have succeeded.
-#[track_caller]
-fn succeeded(output: Output) -> String {
-    assert_eq!(output.code, 0, "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
-}
-
-fn verify(scratch: &Scratch) -> Output {
-    output_of(Command::new(program("etcdutl")).arg("verify").arg(scratch.data()))
 }
 
 /// The output of a command, without what a restart changes.
@@ -52,8 +43,7 @@ fn replay(scratch: &Scratch) {
         let (command, expected) = step.split_once('\n').expect("a command");
         let mut etcdctl = Command::new(program("etcdctl"));
         etcdctl.env_clear().args(["--endpoints", &server.address]).args(command.split(' '));
-        let text =
-            succeeded(output_of(etcdctl.args(["--command-timeout=1m", "--dial-timeout=1m"])));
+        let text = succeed(etcdctl.args(["--command-timeout=1m", "--dial-timeout=1m"]));
         let path = scratch.path().display();
         assert_eq!(
             stable_lines(command, &text),
@@ -62,13 +52,13 @@ fn replay(scratch: &Scratch) {
         );
     }
     server.terminate();
-    succeeded(verify(scratch));
+    succeed(&mut verify(&scratch.data()));
 }
 
 fn check(archive: &str, names: &[&str]) {
     for name in names {
         let scratch = unpack(archive, name);
-        succeeded(verify(&scratch));
+        succeed(&mut verify(&scratch.data()));
         replay(&scratch);
     }
 }
@@ -109,8 +99,7 @@ fn the_format_with_the_record_of_a_restore_opens() {
 fn a_branch_with_a_single_child_is_reported_and_then_repaired_by_a_start() {
     for cluster_version in ["3.5", "3.7"] {
         let scratch = unpack("single-child", cluster_version);
-        let Output { code, stdout, stderr, .. } = verify(&scratch);
-        let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
+        let (code, text) = code_and_text(&mut verify(&scratch.data()));
         assert!(code == 1 && text.contains("single child"), "{text}");
         replay(&scratch);
     }

@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::net::UnixDatagram;
 
-use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
+use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
 use testkit::etcd::Launch;
 use testkit::{PATIENCE, Scratch, eventually};
 
-use crate::support::assert_contains;
+use crate::support::{assert_contains, make_pipe};
 
 /// A FIFO that is open for reading, and full.
 struct FullPipe {
@@ -20,7 +20,7 @@ struct FullPipe {
 impl FullPipe {
     fn new(scratch: &Scratch) -> Self {
         let path = scratch.join("pipe").to_str().expect("UTF-8").to_owned();
-        mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR).expect("a FIFO");
+        make_pipe(path.as_ref());
         let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let mut file = File::from(rustix::fs::open(&path, flags, Mode::empty()).expect("open"));
         while file.write(b"\n").is_ok() {}

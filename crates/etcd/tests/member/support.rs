@@ -1,14 +1,18 @@
-//! Clusters and signals whose effects do not depend on the speed of the machine.
+//! What the tests share: RPCs, commands, and clusters and signals whose effects do not depend on
+//! the speed of the machine.
 
+use std::fmt::Debug;
+use std::path::Path;
 use std::process::Command;
 use std::{fs, panic, thread};
 
 use api::etcdserverpb as pb;
 use pb::AlarmType;
 use pb::alarm_request::AlarmAction;
-use testkit::etcd::{Client, Cluster, Launch, Server};
+use rustix::fs::{CWD, Mode, mkfifoat};
+use testkit::etcd::{Authority, Client, Cluster, Failure, Launch, Server, with};
 use testkit::process::{self, Signal};
-use testkit::{PATIENCE, Scratch, eventually, http};
+use testkit::{PATIENCE, Scratch, eventually, http, must};
 
 /// Lets the membership change at once. By default, the members must have been connected for five
 /// seconds.
@@ -43,6 +47,28 @@ pub(crate) fn with_one_leader(name: &str, size: usize, flags: &[&'static str]) -
     cluster
 }
 
+/// Starts these members of a cluster of three together, as they were started first.
+pub(crate) fn start_all(cluster: &mut Cluster, numbers: &[usize]) {
+    cluster.start_together(numbers.to_vec(), |cluster, number| cluster.launch(number, 3, "new"));
+}
+
+pub(crate) fn kill_all(cluster: &mut Cluster, numbers: impl IntoIterator<Item = usize>) {
+    numbers.into_iter().for_each(|number| drop(cluster.take(number).kill()));
+}
+
+/// Kills a member, and deletes its data.
+pub(crate) fn empty(cluster: &mut Cluster, number: usize) {
+    cluster.take(number).kill();
+    fs::remove_dir_all(cluster.data(number)).expect("emptied");
+}
+
+/// Writes one key through each running member: this prefix, and the member's number.
+pub(crate) fn put_through_each(cluster: &Cluster, prefix: &str) {
+    for number in cluster.running() {
+        cluster.put(number, &format!("{prefix}{number}"));
+    }
+}
+
 /// Adds the member `number` through the member `via`.
 pub(crate) fn add_member(
     cluster: &Cluster,
@@ -52,6 +78,14 @@ pub(crate) fn add_member(
 ) -> pb::MemberAddResponse {
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner };
     cluster.change(via, "Cluster/MemberAdd", &request)
+}
+
+pub(crate) fn promote_member(cluster: &Cluster, via: usize, id: u64) -> pb::MemberPromoteResponse {
+    cluster.change(via, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id })
+}
+
+pub(crate) fn remove_member(cluster: &Cluster, via: usize, id: u64) -> pb::MemberRemoveResponse {
+    cluster.change(via, "Cluster/MemberRemove", &pb::MemberRemoveRequest { id })
 }
 
 /// Adds a learner through a member, and returns its ID when it may start.
@@ -85,6 +119,29 @@ pub(crate) fn freeze(server: &Server) {
     });
 }
 
+pub(crate) fn try_promote(client: &Client, id: u64) -> Result<pb::MemberPromoteResponse, Failure> {
+    client.call("Cluster/MemberPromote", &pb::MemberPromoteRequest { id })
+}
+
+pub(crate) fn try_remove(client: &Client, id: u64) -> Result<pb::MemberRemoveResponse, Failure> {
+    client.call("Cluster/MemberRemove", &pb::MemberRemoveRequest { id })
+}
+
+pub(crate) fn members(client: &Client, linearizable: bool) -> Result<Vec<pb::Member>, Failure> {
+    let list = client.call("Cluster/MemberList", &pb::MemberListRequest { linearizable });
+    list.map(|list: pb::MemberListResponse| list.members)
+}
+
+/// Returns the ID of the lease, which the member chooses if `id` is 0.
+pub(crate) fn grant(client: &Client, id: i64, ttl: i64) -> Result<i64, Failure> {
+    let granted = client.call("Lease/LeaseGrant", &pb::LeaseGrantRequest { id, ttl });
+    granted.map(|lease: pb::LeaseGrantResponse| lease.id)
+}
+
+pub(crate) fn defragment(client: &Client) -> Result<pb::DefragmentResponse, Failure> {
+    client.call("Maintenance/Defragment", &pb::DefragmentRequest {})
+}
+
 #[track_caller]
 pub(crate) fn compact(client: &Client, revision: i64, physical: bool) {
     let request = pb::CompactionRequest { revision, physical };
@@ -104,9 +161,37 @@ pub(crate) fn configure(scratch: &Scratch, lines: &str) -> Launch {
     Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"])
 }
 
+/// Makes a member serve its clients with TLS, on any port.
+pub(crate) fn with_client_tls(launch: Launch, authority: &Authority) -> Launch {
+    with(launch, &authority.flags("")).flags(&["--listen-client-urls=https://127.0.0.1:0"])
+}
+
+pub(crate) fn make_pipe(path: &Path) {
+    mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR).expect("a named pipe");
+}
+
+#[track_caller]
+pub(crate) fn assert_unavailable(result: Result<impl Debug, Failure>, reason: &str) {
+    let is_refused = matches!(&result, Err(Failure::Status(14, text)) if text.contains(reason));
+    assert!(is_refused, "{result:?} is no refusal for {reason:?}");
+}
+
 #[track_caller]
 pub(crate) fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in:\n{text}");
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+#[track_caller]
+pub(crate) fn succeed(command: &mut Command) -> String {
+    must(process::succeed(command, PATIENCE))
+}
+
+/// Runs a command, and returns its exit code and all that it has printed.
+#[track_caller]
+pub(crate) fn code_and_text(command: &mut Command) -> (i32, String) {
+    let output = process::output_of(command);
+    (output.code, String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
 /// Whether a command works on this machine.

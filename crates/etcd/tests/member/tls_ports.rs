@@ -7,13 +7,15 @@ use std::thread;
 use testkit::etcd::{Authority, Client, Launch, with};
 use testkit::{Host, PATIENCE, Scratch, http};
 
+use crate::support::with_client_tls;
+
 fn request(method: &str, path: &str) -> http::Request<()> {
     let request = http::Request::builder().method(method).uri(format!("https://127.0.0.1{path}"));
     request.header("content-type", "application/json").body(()).expect("a request")
 }
 
 /// What the server sends before it closes or resets the connection.
-fn read_until_closed(mut socket: TcpStream) -> Vec<u8> {
+pub(crate) fn read_until_closed(mut socket: TcpStream) -> Vec<u8> {
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let mut bytes = Vec::new();
     let end = socket.read_to_end(&mut bytes);
@@ -28,8 +30,7 @@ fn one_port_serves_calls_endpoints_and_the_gateway() {
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
     authority.sign("client", 2);
-    let launch = with(Launch::new(&scratch.data()), &authority.flags(""));
-    let mut server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
+    let mut server = with_client_tls(Launch::new(&scratch.data()), &authority).start();
     let address = server.address.clone();
 
     let client = authority.client(Some("client"), "h2").connect(&address).expect("served");
@@ -213,8 +214,7 @@ fn stalled_handshakes_do_not_affect_other_clients() {
     let scratch = Scratch::new("tls-stalled");
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
-    let launch = with(Launch::new(&scratch.data()), &authority.flags(""));
-    let server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
+    let server = with_client_tls(Launch::new(&scratch.data()), &authority).start();
     let partial_hellos: [&[u8]; 3] = [&[], &[22], &[22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]];
     let stalled: Vec<TcpStream> = (0..STALLED)
         .map(|number| {

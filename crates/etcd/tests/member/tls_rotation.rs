@@ -5,6 +5,8 @@ use std::fs;
 use testkit::etcd::{Authority, Launch, with};
 use testkit::{Host, Scratch};
 
+use crate::support::with_client_tls;
+
 #[test]
 fn a_revoked_certificate_opens_no_port() {
     let scratch = Scratch::new("tls-revoked");
@@ -55,8 +57,7 @@ fn a_new_certificate_is_shown_without_a_restart() {
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
     authority.sign("client", 2);
-    let launch = with(Launch::new(&scratch.data()), &authority.flags(""));
-    let server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
+    let server = with_client_tls(Launch::new(&scratch.data()), &authority).start();
     let client = || authority.client(Some("client"), "http/1.1");
     assert!(client().is_served(&server.address, "/health"));
     // A half-written file changes nothing, and is logged.

@@ -15,6 +15,8 @@ use prost::Message as _;
 use testkit::etcd::{Launch, Server};
 use testkit::{PATIENCE, Port, Scratch, kv};
 
+use crate::support::grant;
+
 /// A batch with this key is a partial success.
 const REJECTED: &[u8] = b"rejected";
 
@@ -120,9 +122,7 @@ fn calls_have_etcds_spans() {
     client.get(b"k").expect("read");
     client.delete(&[b'k'; 5000]).expect("deleted");
     client.call::<()>("KV/Txn", &()).expect("answered");
-    client
-        .call::<()>("Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 7, ttl: 600 })
-        .expect("granted");
+    grant(&client, 7, 600).expect("granted");
     let mut keep_alives =
         client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id: 7 });
     keep_alives.next::<()>().expect("renewed");

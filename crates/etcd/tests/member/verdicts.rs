@@ -11,6 +11,8 @@ use testkit::process::output_of;
 use testkit::{Scratch, program};
 
 use crate::checksums::{fill, flip_value, value};
+use crate::migration::change;
+use crate::support::{code_and_text, succeed};
 
 const DB: &str = "member/snap/db";
 const WAL: &str = "member/wal";
@@ -21,13 +23,14 @@ const SEGMENT_BYTES_USED: u64 = 4 << 20;
 /// Changes a stopped member's directory. The second one is of the same member at an earlier time.
 type Change = fn(&Path, &Path);
 
-fn run(command: &mut Command) {
-    let output = output_of(command);
-    assert_eq!(output.code, 0, "{}", String::from_utf8_lossy(&output.stderr));
+pub(crate) fn verify(data: &Path) -> Command {
+    let mut command = Command::new(program("etcdutl"));
+    command.arg("verify").arg(data);
+    command
 }
 
 fn copy(from: &Path, to: &Path) {
-    run(Command::new("cp").args(["-a", "--sparse=always", "-T"]).arg(from).arg(to));
+    succeed(Command::new("cp").args(["-a", "--sparse=always", "-T"]).arg(from).arg(to));
 }
 
 fn overwrite(path: &Path, offset: u64, bytes: &[u8]) {
@@ -44,14 +47,6 @@ fn tear(data: &Path) {
     fs::write(data.join(SEGMENT), bytes).expect("written");
 }
 
-fn change_record(data: &Path, bucket: &[u8], key: &[u8], value: &[u8]) {
-    let options = bolt::Options { alloc_bytes: 0, ..bolt::Options::default() };
-    let mut db = bolt::Db::open(platform::OsDisk, &data.join(DB), options).expect("a database");
-    let mut tx = db.begin_write().expect("a transaction");
-    tx.create_bucket_if_missing(bucket).expect("a bucket").put(key, value).expect("a put");
-    tx.commit().expect("a commit");
-}
-
 /// Restores the database in place, as an operator does who forgets `--wal-dir`.
 fn restore_database(data: &Path) {
     let restored = data.with_extension("restored");
@@ -59,7 +54,7 @@ fn restore_database(data: &Path) {
     restore
         .args(["snapshot", "restore", "--skip-hash-check", "--bump-revision=0"])
         .arg(data.join(DB));
-    run(restore.arg("--data-dir").arg(&restored));
+    succeed(restore.arg("--data-dir").arg(&restored));
     fs::rename(restored.join(DB), data.join(DB)).expect("moved");
 }
 
@@ -84,17 +79,15 @@ fn check(name: &str, is_accepted: bool, cases: &[(Change, &str)]) {
     fill(&server.client());
     server.terminate();
 
-    for (number, (change, expected)) in cases.iter().enumerate() {
+    for (number, (apply, expected)) in cases.iter().enumerate() {
         let data = scratch.join(&format!("case-{number}"));
         copy(&original, &data);
-        change(&data, &earlier);
+        apply(&data, &earlier);
         fs::write(data.join("member/snap/db.tmp.1"), "an orphan").expect("a file");
         let before = contents(&data);
-        let verified = output_of(Command::new(program("etcdutl")).arg("verify").arg(&data));
-        let text =
-            String::from_utf8_lossy(&[verified.stdout, verified.stderr].concat()).into_owned();
+        let (code, text) = code_and_text(&mut verify(&data));
         assert!(text.contains(expected), "case {number}: {text}");
-        assert_eq!(verified.code == 0, is_accepted, "case {number}: {text}");
+        assert_eq!(code == 0, is_accepted, "case {number}: {text}");
         match launch(&data).run() {
             Outcome::Serving(server) => {
                 assert!(is_accepted, "case {number}: {text}");
@@ -139,8 +132,8 @@ fn both_refuse_corrupted_files() {
             ),
             (|data, _| overwrite(&data.join(DB), 0, &[0xa5; 8192]), "no valid second meta page"),
             (|data, _| overwrite(&data.join(SEGMENT), 600, b"damage"), "the log cannot be read"),
-            (|data, _| change_record(data, b"members", b"1", b"{"), "not a member"),
-            (|data, _| change_record(data, b"authUsers", b"ann", b"\x0a"), "not a user"),
+            (|data, _| change(data, &[("members", "1", Some("{"))]), "not a member"),
+            (|data, _| change(data, &[("authUsers", "ann", Some("\x0a"))]), "not a user"),
             (|data, _| fs::write(data.join("member/takeover"), "{").expect("a file"), "is damaged"),
         ],
     );
@@ -158,10 +151,10 @@ fn both_refuse_files_that_do_not_belong_together() {
             (|data, earlier| copy(&earlier.join(WAL), &data.join(WAL)), "but the log ends at"),
             (|data, _| restore_database(data), "restore again with this member's --wal-dir"),
             (
-                |data, _| change_record(data, b"meta", b"storageVersion", b"3.8.0"),
+                |data, _| change(data, &[("meta", "storageVersion", Some("3.8.0"))]),
                 "a newer release",
             ),
-            (|data, _| change_record(data, b"meta", b"storageVersion", b"3.4.0"), "not supported"),
+            (|data, _| change(data, &[("meta", "storageVersion", Some("3.4.0"))]), "not supported"),
         ],
     );
 }
@@ -173,12 +166,11 @@ fn a_complete_wal_is_offered_before_a_salvage_and_rebuilds_the_database() {
     let server = Launch::new(&data).start();
     fill(&server.client());
     server.terminate();
-    let verify = || output_of(Command::new(program("etcdutl")).arg("verify").arg(&data));
     let file = fs::File::options().write(true).open(data.join(DB));
     file.and_then(|file| file.set_len(3 * 4096)).expect("truncated");
-    let advice = String::from_utf8(verify().stderr).expect("text");
+    let advice = String::from_utf8(output_of(&mut verify(&data)).stderr).expect("text");
     assert!(advice.contains("you lose nothing if you move this file away"), "{advice}");
     fs::remove_file(data.join(DB)).expect("removed");
-    assert_eq!(verify().code, 0);
+    succeed(&mut verify(&data));
     assert_eq!(Launch::new(&data).start().client().all().expect("a range").1.len(), 40);
 }

@@ -4,7 +4,7 @@ use api::etcdserverpb as pb;
 use testkit::etcd::Launch;
 use testkit::{Scratch, eventually, kv};
 
-use crate::auth::{add_users, enable, login};
+use crate::auth::{enable_with_users, login};
 
 /// A member without watch streams passes no events to the hub.
 #[test]
@@ -38,8 +38,7 @@ fn a_first_watcher_gets_earlier_and_later_writes_once() {
 fn the_watch_of_a_deleted_user_ends_before_the_next_event() {
     let scratch = Scratch::new("deleted-watcher");
     let server = Launch::new(&scratch.data()).flags(&["--bcrypt-cost=4"]).start();
-    add_users(&server.client());
-    enable(&server.client());
+    enable_with_users(&server.client());
     let root = server.client().with(&login(&server, "root"));
     let alice = server.client().with(&login(&server, "alice"));
     let request = kv::watch("a", "", 0);

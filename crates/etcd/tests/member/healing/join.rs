@@ -7,8 +7,8 @@ use api::removal::RemovalRequest;
 use testkit::etcd::{Cluster, Launch, refused};
 use testkit::{Scratch, eventually};
 
-use super::{KEYS, empty, filled};
-use crate::support::add_member;
+use super::{KEYS, filled, filled_with};
+use crate::support::{add_member, empty, try_remove};
 
 /// Starts a member whose flags would also bootstrap a cluster of `size`.
 fn joining(cluster: &Cluster, number: usize, size: usize, incarnation: &str) -> Launch {
@@ -17,16 +17,14 @@ fn joining(cluster: &Cluster, number: usize, size: usize, incarnation: &str) -> 
 
 /// Removes a running member, and waits for it to exit.
 fn remove(cluster: &mut Cluster, number: usize) {
-    let request = pb::MemberRemoveRequest { id: cluster.id(number) };
-    let remove = || cluster.server(0).client().call("Cluster/MemberRemove", &request).ok();
-    let _: pb::MemberRemoveResponse = eventually("the removal", remove);
+    let id = cluster.id(number);
+    eventually("the removal", || try_remove(&cluster.server(0).client(), id).ok());
     assert_eq!(cluster.take(number).wait().code(), 0);
 }
 
 /// An initial member, and a member that has joined it and was removed in the incarnation `first`.
 fn with_removed_member(name: &str) -> Cluster {
-    let mut cluster = Cluster::start(name, 1, &["--self-heal", "--strict-reconfig-check=false"]);
-    (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
+    let mut cluster = filled_with(name, 1, &["--self-heal", "--strict-reconfig-check=false"]);
     cluster.insert(1, joining(&cluster, 1, 2, "first").start());
     remove(&mut cluster, 1);
     cluster

@@ -3,18 +3,13 @@
 use std::fs;
 
 use rustix::process::Signal;
-use testkit::etcd::{Cluster, Launch, refused};
+use testkit::etcd::{Cluster, refused};
 use testkit::eventually;
 
-use super::empty;
-use crate::support::{add_member, freeze};
+use crate::standby::standby;
+use crate::support::{add_member, empty, freeze};
 
 const FLAGS: [&str; 3] = ["--self-heal", "--max-learners=4", "--strict-reconfig-check=false"];
-
-/// The command line of a standby, which names only the members before it.
-fn standby(cluster: &Cluster, number: usize) -> Launch {
-    cluster.launch(number, number + 1, "existing").flags(&["--standby"])
-}
 
 fn sites(name: &str, voters: usize, standbys: usize) -> Cluster {
     let mut cluster = Cluster::start(name, voters, &FLAGS);

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use testkit::{KillOnDrop, http_with};
 
 use super::*;
+use crate::support::{empty, kill_all, promote_member};
 
 /// Runs a planned switchover, and kills it as soon as it reports a step. Returns whether it has
 /// found nothing left to do.
@@ -64,8 +65,7 @@ fn a_move_needs_all_standbys_their_flag_and_a_confirmation() {
     assert_rejected(run(&cluster, 1..3, "standby move --yes"), "not all endpoints answer");
     assert_eq!(voters(&cluster, 0), ["n0"]);
 
-    let _: pb::MemberPromoteResponse =
-        cluster.change(0, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id: cluster.id(1) });
+    promote_member(&cluster, 0, cluster.id(1));
     cluster.agree();
     assert_rejected(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 }
@@ -75,8 +75,7 @@ fn the_status_shows_an_unfinished_move_if_the_voters_have_the_flag_too() {
     let mut cluster = sites("standby-move-flags", 1, 1, &["--standby"]);
     cluster.agree();
     run(&cluster, 1..2, "standby status").expect("no move has begun");
-    let _: pb::MemberPromoteResponse =
-        cluster.change(0, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id: cluster.id(1) });
+    promote_member(&cluster, 0, cluster.id(1));
     cluster.agree();
     assert_rejected(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 
@@ -137,8 +136,7 @@ fn start_move(cluster: &Cluster, promoted: usize) {
         let (status, text) = http_with(cluster.address(number), "POST /standby", headers, &body);
         assert!(status == 200 && text.contains("Ok"), "{status} {text}");
     }
-    let request = pb::MemberPromoteRequest { id: cluster.id(promoted) };
-    let _: pb::MemberPromoteResponse = cluster.change(0, "Cluster/MemberPromote", &request);
+    promote_member(cluster, 0, cluster.id(promoted));
 }
 
 #[test]
@@ -147,9 +145,7 @@ fn a_promoted_standby_that_a_failover_has_left_out_serves_no_client() {
     let [left_out, source, third] = [3, 4, 5];
     start_move(&cluster, left_out);
     cluster.agree();
-    for number in [0, 1, 2, third] {
-        drop(cluster.take(number).kill());
-    }
+    kill_all(&mut cluster, [0, 1, 2, third]);
     // A commit index gets no fsync of its own, so after SIGKILL the member could be a learner
     // again.
     cluster.stop(left_out);
@@ -175,8 +171,7 @@ fn a_member_whose_flags_name_only_the_first_site_heals_after_a_move() {
     run(&cluster, 1..4, "standby move --yes").expect("a move");
     let old = cluster.id(1);
     cluster.take(0).kill();
-    cluster.take(1).kill();
-    std::fs::remove_dir_all(cluster.data(1)).expect("emptied");
+    empty(&mut cluster, 1);
     cluster.insert(1, standby(&cluster, 1).start());
     assert_ne!(cluster.id(1), old);
     assert_eq!(cluster.agree(), 1);

@@ -1,14 +1,12 @@
 //! Tests that a standby serves clients and remains a learner.
 
-use std::fs;
-
 use rustix::process::Signal;
 use testkit::Scratch;
 use testkit::etcd::{Failure, refused};
 
 use super::*;
-use crate::auth::{add_users, enable, login};
-use crate::support::freeze;
+use crate::auth::{enable_with_users, login};
+use crate::support::{assert_unavailable, empty, freeze, grant, kill_all, members};
 
 const SUCCESSOR_KNOWN: &str = "etcd_server_standby_successor_known";
 
@@ -16,10 +14,6 @@ fn stale_read(client: &Client) -> Result<pb::RangeResponse, Failure> {
     let request =
         pb::RangeRequest { key: "first".into(), serializable: true, ..Default::default() };
     client.call("KV/Range", &request)
-}
-
-fn is_unavailable<T>(result: Result<T, Failure>, reason: &str) -> bool {
-    matches!(result, Err(Failure::Status(14, text)) if text.contains(reason))
 }
 
 #[test]
@@ -31,17 +25,11 @@ fn a_standby_serves_clients_and_keeps_those_that_sync_their_endpoints() {
     assert_eq!(client.get(b"near"), Ok(Some("1".into())));
     let far = client.put(b"far", b"2").expect("a put");
     assert_eq!(revisions_until(&mut events, far), [near, far]);
-    assert_eq!(renew(&client, grant(&client, 600)), 600);
+    assert_eq!(renew(&client, grant(&client, 0, 600).expect("a lease")), 600);
     assert_eq!(cluster.server(1).page("/readyz").trim(), "ok");
 
-    let list = |linearizable| {
-        client.call::<pb::MemberListResponse>(
-            "Cluster/MemberList",
-            &pb::MemberListRequest { linearizable },
-        )
-    };
-    assert!(list(true).is_err());
-    assert_eq!(list(false).expect("a list").members.len(), 2);
+    assert!(members(&client, true).is_err());
+    assert_eq!(members(&client, false).expect("a list").len(), 2);
     assert_contains(&run(&cluster, 1..2, "standby status").expect("a status"), "n1, standby");
     let (Ok(report) | Err(report)) = run(&cluster, 1..2, DOCTOR);
     assert_contains(&report, "the standby n1 is");
@@ -62,10 +50,7 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
     freeze(cluster.server(0));
     let no_leader = Failure::Status(14, "etcdserver: no leader".to_owned());
     assert_eq!(events.next::<pb::WatchResponse>(), Err(no_leader));
-    let rejection = stale_read(&strict).expect_err("a refusal");
-    assert!(
-        matches!(rejection, Failure::Status(14, text) if text.contains("--standby-max-staleness"))
-    );
+    assert_unavailable(stale_read(&strict), "--standby-max-staleness");
     assert!(stale_read(&lenient).is_ok());
     let metrics = cluster.server(2).metrics();
     assert!(metrics["etcd_server_standby_lag_seconds"] > 1.0);
@@ -93,11 +78,11 @@ fn the_members_that_have_missed_a_failover_serve_no_client() {
     cluster.server(2).send(Signal::CONT);
 
     assert!(cluster.server(2).client().put(b"late", b"v").is_err());
-    assert!(is_unavailable(events.next::<pb::WatchResponse>(), REASON));
+    assert_unavailable(events.next::<pb::WatchResponse>(), REASON);
     cluster.server_mut(0).wait_for_text("so this member serves no client");
     for number in [0, 2] {
         let server = cluster.server(number);
-        assert!(is_unavailable(stale_read(&server.client()), REASON));
+        assert_unavailable(stale_read(&server.client()), REASON);
         assert!(server.client().status().errors.iter().any(|error| error.contains(REASON)));
         for page in ["/readyz", "/health", "/health?serializable=true"] {
             assert_contains(&server.page_with(page, 503), REASON);
@@ -111,9 +96,9 @@ fn the_members_that_have_missed_a_failover_serve_no_client() {
     assert_alerts_find_their_metrics(&cluster.server(2).page("/metrics"));
 
     // No other member is left that could tell it again.
-    (0..3).for_each(|number| drop(cluster.take(number).kill()));
+    kill_all(&mut cluster, 0..3);
     cluster.insert(2, standby(&cluster, 2).start());
-    assert!(is_unavailable(cluster.server(2).client().put(b"late", b"v"), REASON));
+    assert_unavailable(cluster.server(2).client().put(b"late", b"v"), REASON);
     cluster.server(2).page("/standby");
 }
 
@@ -129,8 +114,7 @@ fn assert_alerts_find_their_metrics(page: &str) {
 fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_credentials() {
     let mut cluster = sites("standby-no-login", 1, 1, &["--standby-max-staleness=1h"]);
     cluster.stop(1);
-    add_users(&cluster.server(0).client());
-    enable(&cluster.server(0).client());
+    enable_with_users(&cluster.server(0).client());
     cluster.stop(0);
     // It also has a new address, which it cannot publish.
     let moved = standby(&cluster, 1).flags(&["--advertise-client-urls=http://localhost:1"]);
@@ -139,10 +123,10 @@ fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_cr
     let server = cluster.server(1);
     let client = server.client();
     let create = kv::watch("", "", 0);
-    assert!(is_unavailable(client.call::<()>("Watch/Watch", &create), "staleness"));
+    assert_unavailable(client.call::<()>("Watch/Watch", &create), "staleness");
     let range = pb::RangeRequest { serializable: true, ..kv::range("first", "") };
     let txn = kv::txn([pb::request_op::Request::RequestRange(range)]);
-    assert!(is_unavailable(client.call::<()>("KV/Txn", &txn), "staleness"));
+    assert_unavailable(client.call::<()>("KV/Txn", &txn), "staleness");
     for method in [
         "Lease/LeaseLeases",
         "Maintenance/Snapshot",
@@ -150,7 +134,7 @@ fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_cr
         "Maintenance/HashKV",
         "Maintenance/Defragment",
     ] {
-        assert!(is_unavailable(client.call::<()>(method, &()), "staleness"), "{method}");
+        assert_unavailable(client.call(method, &()).map(|()| method), "staleness");
     }
     server.page_with("/debug/busy", 503);
     server.page("/standby");
@@ -162,8 +146,7 @@ fn a_standby_ends_watchers_without_a_user_when_authentication_is_turned_on() {
     let cluster = sites("standby-anonymous", 1, 1, &[]);
     let client = cluster.server(1).client();
     let mut events = watch(&client, 0);
-    add_users(&cluster.server(0).client());
-    enable(&cluster.server(0).client());
+    enable_with_users(&cluster.server(0).client());
     let root = cluster.server(0).client().with(&login(cluster.server(0), "root"));
     root.put(b"near", b"1").expect("a put");
     let end = events.next::<pb::WatchResponse>().expect("a response");
@@ -178,7 +161,7 @@ fn a_voter_with_the_flag_serves_from_its_data_only_once_it_has_had_a_quorum() {
     (0..2).for_each(|number| cluster.stop(number));
     cluster.restart(0);
     let client = cluster.server(0).client();
-    assert!(is_unavailable(stale_read(&client), "has not caught up"));
+    assert_unavailable(stale_read(&client), "has not caught up");
     cluster.restart(1);
     eventually("a stale read", || stale_read(&client).ok());
 }
@@ -195,7 +178,7 @@ fn an_empty_standby_sends_watchers_to_another_member() {
     eventually("the port", || std::net::TcpStream::connect(&address).ok());
     let create = kv::watch("", "", 0);
     let client = Client::connect(&address).with_metadata("hasleader", "true");
-    assert!(is_unavailable(client.call::<()>("Watch/Watch", &create), "has not caught up"));
+    assert_unavailable(client.call::<()>("Watch/Watch", &create), "has not caught up");
 }
 
 #[test]
@@ -203,8 +186,7 @@ fn nothing_promotes_a_standby_that_joins_or_heals() {
     let flags = ["--self-heal", "--feature-gates=AutoPromoteLearners=true"];
     let mut cluster = sites("standby-stays", 1, 1, &flags);
     cluster.insert(2, standby(&cluster, 2).flags(&["--join"]).start());
-    cluster.take(1).kill();
-    fs::remove_dir_all(cluster.data(1)).expect("an empty disk");
+    empty(&mut cluster, 1);
     cluster.insert(1, standby(&cluster, 1).start());
 
     // The standbys have been candidates for longer than this learner.

@@ -6,11 +6,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
 use serde_json::{Value, json};
-use testkit::etcd::Failure;
 use testkit::{must, process};
 
 use super::*;
-use crate::auth::{PASSWORD, add_users, enable, login};
+use crate::auth::{PASSWORD, enable_with_users, login, no_token};
+use crate::support::{assert_unavailable, grant, kill_all};
 
 const TAKEOVER: &str = "standby takeover --yes";
 const FENCED: &str = "so this member serves no client";
@@ -18,7 +18,7 @@ const FENCED: &str = "so this member serves no client";
 #[test]
 fn the_most_recent_standby_fails_over_and_the_old_member_stays_apart() {
     let mut cluster = sites("standby-takeover", 1, 3, &["--self-heal"]);
-    let lease = grant(&cluster.server(0).client(), 600);
+    let lease = grant(&cluster.server(0).client(), 0, 600).expect("a lease");
     cluster.stop(1);
     cluster.stop(3);
     cluster.put(2, "kept");
@@ -50,7 +50,7 @@ fn the_most_recent_standby_fails_over_and_the_old_member_stays_apart() {
     let (last, _) = eventually("the old member", || client.all().ok());
     assert_lost_writes(&cluster, old, last);
     assert_rejected(run(&cluster, 0..1, DOCTOR), "another cluster has taken over");
-    (1..4).for_each(|number| drop(cluster.take(number).kill()));
+    kill_all(&mut cluster, 1..4);
     cluster.start_together(1..4, standby);
     cluster.put(1, "new");
     assert_eq!(cluster.agree(), 3);
@@ -74,23 +74,15 @@ fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader, last: i64) {
 fn assert_fenced(cluster: &Cluster) {
     let client = Client::connect(&cluster.address(0));
     let outdated = Client::connect(&cluster.address(0)).with_metadata("accept-outdated", "true");
-    let results = [
-        client.get(b"first").map(drop),
-        client.put(b"doomed", b"v").map(drop),
-        outdated.put(b"doomed", b"v").map(drop),
-    ];
-    for result in results {
-        let is_denied =
-            matches!(&result, Err(Failure::Status(14, text)) if text.contains("taken over"));
-        assert!(is_denied, "{result:?}");
-    }
+    assert_unavailable(client.get(b"first"), "taken over");
+    assert_unavailable(client.put(b"doomed", b"v"), "taken over");
+    assert_unavailable(outdated.put(b"doomed", b"v"), "taken over");
 }
 
 #[test]
 fn an_old_voter_stays_fenced_and_lists_its_lost_writes_to_root() {
     let mut cluster = sites("standby-fenced", 1, 1, &[]);
-    add_users(&cluster.server(0).client());
-    enable(&cluster.server(0).client());
+    enable_with_users(&cluster.server(0).client());
     login(cluster.server(1), "root");
     cluster.stop(1);
     let root = format!("--user=root:{PASSWORD}");
@@ -216,8 +208,7 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
 #[test]
 fn only_root_fails_over_although_no_authentication_is_possible() {
     let mut cluster = sites("standby-root", 1, 1, &[]);
-    add_users(&cluster.server(1).client());
-    enable(&cluster.server(1).client());
+    enable_with_users(&cluster.server(1).client());
     // The index in this token is one that the new Raft log does not reach.
     let old_token = login(cluster.server(1), "root");
     cluster.take(0).kill();
@@ -227,8 +218,7 @@ fn only_root_fails_over_although_no_authentication_is_possible() {
     assert_rejected(as_user(&format!("alice:{PASSWORD}")), "the role root");
     as_user(&format!("root:{PASSWORD}")).expect("a takeover");
     let server = cluster.server(1);
-    let invalid = Failure::Status(16, "etcdserver: invalid auth token".to_owned());
-    assert_eq!(server.client().with(&old_token).put(b"new", b"v"), Err(invalid));
+    assert_eq!(server.client().with(&old_token).put(b"new", b"v"), Err(no_token()));
     assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
 }
 
@@ -245,8 +235,7 @@ fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_failover() {
     let add = format!("member add n0 --learner --peer-urls={}", cluster.peer_url(0));
     run(&cluster, 1..2, &add).expect("a learner");
     cluster.insert(0, cluster.launch(0, 2, "existing").flags(&["--standby"]).start());
-    add_users(&cluster.server(0).client());
-    enable(&cluster.server(0).client());
+    enable_with_users(&cluster.server(0).client());
     let line = format!("standby move --yes --user=root:{PASSWORD} {SHORT_TIMEOUT}");
     run(&cluster, 0..1, &line).expect("a move");
     assert_eq!(cluster.take(1).wait().code(), 0);

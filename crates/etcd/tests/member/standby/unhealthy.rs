@@ -7,6 +7,7 @@ use super::*;
 use crate::auto_free::no_space;
 use crate::corruption::{alarms, alter, assert_stopped};
 use crate::space::with_small_disk;
+use crate::support::try_promote;
 
 /// Writes 2 MiB through a member.
 fn write(cluster: &Cluster, through: usize) {
@@ -30,9 +31,7 @@ fn the_quota_of_a_standby_counts_only_after_its_promotion() {
     assert_rejected(run(&cluster, 1..2, "standby move --yes"), "n1 has no space");
 
     let client = cluster.server(0).client();
-    let request = pb::MemberPromoteRequest { id };
-    let promote = || client.call("Cluster/MemberPromote", &request).ok();
-    let _: pb::MemberPromoteResponse = eventually("the promotion", promote);
+    eventually("the promotion", || try_promote(&client, id).ok());
     assert_eq!(eventually("the alarm", || client.put(b"k", b"v").err()), no_space());
     let cause = "the database of n1 has reached its quota";
     assert_rejected(run(&cluster, 0..1, "put k v --debug"), &format!("Cause: {cause}"));
