@@ -9,8 +9,8 @@ use api::{v3electionpb, v3lockpb};
 use prost::Message;
 use testkit::{eventually_async, kv};
 
-use crate::auth::{Users, authenticate, member_with_signed_tokens};
-use crate::client::{Client, PUT, RANGE, TXN, WATCH, frame};
+use crate::auth::{Users, authenticate, member_with_signed_tokens, password_change};
+use crate::client::{Client, GRANT, PUT, RANGE, TXN, WATCH, frame};
 use crate::member::{Member, limits};
 
 /// The responses of each method to four callers: one without a token, alice without a role, bob who
@@ -154,7 +154,7 @@ async fn send_request(client: &Client, method: &Method, token: Option<&str>) -> 
 }
 
 /// A message as a gRPC frame.
-fn frame_of(message: &[u8]) -> bytes::Bytes {
+pub(crate) fn frame_of(message: &[u8]) -> bytes::Bytes {
     let prefix = [&[0][..], &(message.len() as u32).to_be_bytes()].concat();
     [&prefix, message].concat().into()
 }
@@ -171,7 +171,7 @@ async fn each_method_authorizes_each_user_as_etcd_does() {
         let member = Member::with_limits(rpc::Limits { enable_reflection: true, ..limits() });
         let users = Users::enabled(&member).await;
         let lease = pb::LeaseGrantRequest { ttl: 600, id: LEASE };
-        users.root("/etcdserverpb.Lease/LeaseGrant", &lease).await;
+        users.root(GRANT, &lease).await;
         let key = pb::PutRequest { key: "key".into(), lease: LEASE, ..Default::default() };
         users.root(PUT, &key).await;
         let tokens = [None, Some(&users.alice), Some(&users.bob), Some(&users.root)]
@@ -210,16 +210,12 @@ async fn an_old_password_achieves_nothing_at_a_lagging_member() {
     members[1].mock.set_led_by_etcd(true);
     for member in members {
         let users = Users::enabled(&member).await;
-        let change = pb::AuthUserChangePasswordRequest {
-            name: "root".to_owned(),
-            password: "root".to_owned(),
-            ..Default::default()
-        };
+        let change = password_change("root", "root");
         for method in methods_with_users().filter(|it| !SERVED_WHILE_LAGGING.contains(&it.name)) {
             let token = authenticate(&users.client, "root").await;
             member.mock.lag();
             let path = "/etcdserverpb.Auth/UserChangePassword";
-            let changed = users.client.call_with(path, &[("token", &token)], frame(&change)).await;
+            let changed = users.client.call_as(&token, path, &change).await;
             assert_eq!(changed.error(), "0 ");
             let error = error_of(&users.client, method, Some(&token)).await.unwrap_or_default();
             let is_rejected = error.ends_with("auth token") || error.ends_with("store is old");
@@ -232,11 +228,7 @@ async fn an_old_password_achieves_nothing_at_a_lagging_member() {
 async fn an_old_password_watches_nothing_newer_at_a_lagging_member() {
     for member in [Member::start(), member_with_signed_tokens("lagging-watch")] {
         let users = Users::enabled(&member).await;
-        let change = pb::AuthUserChangePasswordRequest {
-            name: "bob".to_owned(),
-            password: "new".to_owned(),
-            ..Default::default()
-        };
+        let change = password_change("bob", "new");
         member.mock.lag();
         users.root("/etcdserverpb.Auth/UserChangePassword", &change).await;
         let mut stream = users.client.open(WATCH, &[("token", &users.bob)]).await;
@@ -245,8 +237,7 @@ async fn an_old_password_watches_nothing_newer_at_a_lagging_member() {
         assert!(!created.canceled, "{created:?}");
 
         let root = authenticate(&users.client, "root").await;
-        let put =
-            users.client.call_with(PUT, &[("token", &root)], frame(&kv::put("key", "v"))).await;
+        let put = users.client.call_as(&root, PUT, &kv::put("key", "v")).await;
         assert_eq!(put.error(), "0 ");
         let response: pb::WatchResponse = stream.next().await.expect("a response");
         assert!(response.canceled && response.events.is_empty(), "{response:?}");
@@ -278,8 +269,7 @@ async fn a_member_with_current_users_waits_for_no_read_index_that_etcd_would_not
         "MoveLeader",
     ];
     for method in methods_with_users() {
-        let member = Member::start();
-        let users = Users::enabled(&member).await;
+        let (member, users) = Users::start().await;
         let reads = member.mock.request_counts().1;
         error_of(&users.client, method, Some(&users.root)).await;
         let has_read = member.mock.request_counts().1 > reads;
@@ -290,18 +280,15 @@ async fn a_member_with_current_users_waits_for_no_read_index_that_etcd_would_not
 #[tokio::test]
 async fn a_lagging_member_serves_a_caller_whom_it_would_deny() {
     for is_led_by_etcd in [false, true] {
-        let member = Member::start();
-        let users = Users::enabled(&member).await;
+        let (member, users) = Users::start().await;
         member.mock.set_led_by_etcd(is_led_by_etcd);
-        let path = "/etcdserverpb.Lease/LeaseGrant";
         for id in [0, LEASE] {
             let grant = pb::LeaseGrantRequest { ttl: 60, id };
             member.mock.lag();
             let role = pb::AuthRoleAddRequest { name: format!("role{id}") };
             users.root("/etcdserverpb.Auth/RoleAdd", &role).await;
-            let granted =
-                users.client.call_with(path, &[("token", &users.bob)], frame(&grant)).await;
-            let granted: pb::LeaseGrantResponse = granted.ok();
+            let granted: pb::LeaseGrantResponse =
+                users.client.call_as(&users.bob, GRANT, &grant).await.ok();
             assert!(granted.id != 0 && (id == 0 || granted.id == id), "{granted:?}");
         }
         let root = pb::AuthUserGrantRoleRequest { user: "bob".to_owned(), role: "root".to_owned() };
@@ -315,12 +302,11 @@ async fn a_lagging_member_serves_a_caller_whom_it_would_deny() {
 
 #[tokio::test]
 async fn an_anonymous_call_achieves_nothing_at_a_member_that_lacks_auth_enable() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     for method in methods_with_users().filter(|it| !SERVED_WHILE_LAGGING.contains(&it.name)) {
         let token = authenticate(&users.client, "root").await;
         let path = "/etcdserverpb.Auth/AuthDisable";
-        assert_eq!(users.client.call_with(path, &[("token", &token)], frame(&())).await.code, 0);
+        assert_eq!(users.client.call_as(&token, path, &()).await.code, 0);
         member.mock.lag();
         assert_eq!(users.client.call("/etcdserverpb.Auth/AuthEnable", &()).await.code, 0);
         let error = error_of(&users.client, method, None).await.unwrap_or_default();
@@ -331,11 +317,10 @@ async fn an_anonymous_call_achieves_nothing_at_a_member_that_lacks_auth_enable()
 
 #[tokio::test]
 async fn a_member_that_lacks_only_the_login_accepts_its_token() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     member.mock.lag();
     let token = authenticate(&users.client, "bob").await;
-    let put = users.client.call_with(PUT, &[("token", &token)], frame(&kv::put("k", "v"))).await;
+    let put = users.client.call_as(&token, PUT, &kv::put("k", "v")).await;
     assert_eq!(put.error(), "0 ");
 }
 
@@ -353,7 +338,7 @@ async fn a_member_that_lacks_a_change_of_users_accepts_a_token_from_after_it() {
     }
     let token = authenticate(&issuer_users.client, "alice").await;
     let range = pb::RangeRequest { serializable: true, ..kv::range("k", "") };
-    let response = users.client.call_with(RANGE, &[("token", &token)], frame(&range)).await;
+    let response = users.client.call_as(&token, RANGE, &range).await;
     assert_eq!(response.error(), "0 ");
 }
 
@@ -372,8 +357,7 @@ async fn a_member_without_users_does_not_catch_up() {
 #[tokio::test]
 async fn root_can_rescue_a_member_that_loses_its_leader_or_stalls() {
     for stalls in [false, true] {
-        let member = Member::start();
-        let users = Users::enabled(&member).await;
+        let (member, users) = Users::start().await;
         let method = |name| methods_with_users().find(|it| it.name == name).expect("a method");
         let as_root = |name| error_of(&users.client, method(name), Some(&users.root));
         member.mock.pause();
@@ -399,8 +383,7 @@ async fn root_can_rescue_a_member_that_loses_its_leader_or_stalls() {
 
 #[tokio::test]
 async fn the_keys_of_a_lease_are_checked_as_the_leader_reports_them() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     member.state.leader.store(2, Ordering::Relaxed);
     for (key, expected) in [("k2", "0 "), ("z", "7 etcdserver: permission denied")] {
         let lease = apply::LeaseTtl { ttl: 1, granted_ttl: 2, keys: vec!["k".into(), key.into()] };
@@ -417,8 +400,7 @@ async fn the_keys_of_a_lease_are_checked_as_the_leader_reports_them() {
 
 #[tokio::test]
 async fn a_wrong_token_is_rejected_by_all_that_look_at_it() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (_member, users) = Users::start().await;
     for (path, expected) in [
         (RANGE, "16 etcdserver: invalid auth token"),
         ("/etcdserverpb.Maintenance/Status", "16 etcdserver: invalid auth token"),
@@ -437,8 +419,7 @@ async fn a_wrong_token_is_rejected_by_all_that_look_at_it() {
 
 #[tokio::test]
 async fn a_range_that_begins_at_a_permitted_key_shows_no_other() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (_member, users) = Users::start().await;
     for key in ["a", "k", "z"] {
         users.root(PUT, &kv::put(key, "v")).await;
     }

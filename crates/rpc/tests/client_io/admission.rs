@@ -8,7 +8,9 @@ use api::etcdserverpb::request_op::Request::{RequestPut, RequestRange};
 use rpc::Limits;
 use testkit::{eventually_async, kv};
 
-use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get, put_bytes};
+use crate::client::{
+    Call, Client, DELETE, PUT, RANGE, TXN, frame, get, put_bytes, serializable_get,
+};
 use crate::deadlines::{fill, get_all, settle, sum};
 use crate::member::{Member, limits};
 
@@ -60,8 +62,7 @@ async fn revisions(calls: Vec<Call>) -> Vec<i64> {
 
 #[tokio::test]
 async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
-    let member = Member::with_limits(no_timeout_limits());
-    let heavy = Client::connect(member.address).await;
+    let (member, heavy) = Member::with_client(no_timeout_limits()).await;
     let light = Client::connect(member.address).await;
     member.mock.pause();
     let large = send(&member, &heavy, PUT, &put_bytes(MEGABYTE), 6).await;
@@ -77,8 +78,7 @@ async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
 
 #[tokio::test]
 async fn large_writes_wait_for_the_file_and_small_ones_do_not() {
-    let member = Member::with_limits(no_timeout_limits());
-    let heavy = Client::connect(member.address).await;
+    let (member, heavy) = Member::with_client(no_timeout_limits()).await;
     let light = Client::connect(member.address).await;
     member.state.set_unwritten_bytes(100 * MEGABYTE);
     let large = send(&member, &heavy, PUT, &put_bytes(MEGABYTE), 1).await;
@@ -128,7 +128,7 @@ async fn only_the_deletion_of_many_keys_is_assumed_to_take_time() {
     for (key, range_end, expected) in [("a", "b", 20), ("k", "l", 20 + 8)] {
         let client = Client::connect(member.address).await;
         let delete = kv::delete(key, range_end);
-        send(&member, &client, "/etcdserverpb.KV/DeleteRange", &delete, 20).await;
+        send(&member, &client, DELETE, &delete, 20).await;
         assert_eq!(in_flight(&member), expected, "{key}");
     }
     member.mock.resume();
@@ -172,8 +172,7 @@ async fn a_write_that_waits_too_long_in_the_queue_is_rejected_and_has_no_effect(
     assert_eq!(client.call(PUT, &put_bytes(1)).await.error(), BUSY);
     assert_eq!(client.call(REVOKE, &()).await.error(), BUSY);
     member.state.committed.store(0, Ordering::Relaxed);
-    let read = pb::RangeRequest { serializable: true, ..get() };
-    assert_eq!(client.call(RANGE, &read).await.ok::<pb::RangeResponse>().count, 0);
+    assert_eq!(client.call(RANGE, &serializable_get()).await.ok::<pb::RangeResponse>().count, 0);
     assert_eq!(member.mock.request_counts().0, 0);
 }
 

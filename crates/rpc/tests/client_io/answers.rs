@@ -8,10 +8,8 @@ use prost::Message as _;
 use replica::Proposal;
 use testkit::kv;
 
-use crate::client::{TXN, frame, get};
+use crate::client::{GRANT, TXN, frame, get, serializable_get};
 use crate::member::Member;
-
-const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 
 /// Another proposal with the same ID.
 fn twin(Proposal { id, .. }: &Proposal, op: OpRef<'_>) -> Proposal {
@@ -60,7 +58,7 @@ async fn a_chosen_lease_id_that_is_taken_is_replaced() {
 async fn a_transaction_needs_a_quorum_unless_it_has_ranges_and_all_are_serializable() {
     let (member, client) = Member::start_with_client().await;
     member.mock.reject(Some(api::Error::NoLeader));
-    let stale = RequestRange(pb::RangeRequest { serializable: true, ..get() });
+    let stale = RequestRange(serializable_get());
     for (txn, code) in [
         (failing_txn(), 14),
         (pb::TxnRequest::default(), 14),

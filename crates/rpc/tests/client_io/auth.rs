@@ -56,12 +56,25 @@ pub(crate) async fn authenticate(client: &Client, name: &str) -> String {
 }
 
 async fn get(client: &Client, token: &str, key: &str) -> String {
-    let get = kv::range(key, "");
-    let response = client.call_with(RANGE, &[("token", token)], frame(&get)).await;
-    response.error()
+    client.call_as(token, RANGE, &kv::range(key, "")).await.error()
+}
+
+pub(crate) fn password_change(name: &str, password: &str) -> pb::AuthUserChangePasswordRequest {
+    pb::AuthUserChangePasswordRequest {
+        name: name.to_owned(),
+        password: password.to_owned(),
+        ..Default::default()
+    }
 }
 
 impl Users {
+    /// Starts a member that has these users.
+    pub(crate) async fn start() -> (Member, Self) {
+        let member = Member::start();
+        let users = Self::enabled(&member).await;
+        (member, users)
+    }
+
     /// Adds the users, enables authentication, and logs them in.
     pub(crate) async fn enabled(member: &Member) -> Self {
         let client = Client::connect(member.address).await;
@@ -76,16 +89,13 @@ impl Users {
 
     /// Makes a call as root, which must succeed.
     pub(crate) async fn root(&self, path: &str, message: &impl Message) {
-        let headers = [("token", self.root.as_str())];
-        let response = self.client.call_with(path, &headers, frame(message)).await;
-        assert_eq!(response.error(), "0 ", "{path}");
+        assert_eq!(self.client.call_as(&self.root, path, message).await.error(), "0 ", "{path}");
     }
 }
 
 #[tokio::test]
 async fn a_password_grants_access_and_changing_it_revokes_access() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (_member, users) = Users::start().await;
     let client = &users.client;
     let failed = "3 etcdserver: authentication failed, invalid user ID or password";
     for (name, password) in [("bob", "alice"), ("bob", ""), ("nobody", "nobody"), ("", "")] {
@@ -96,22 +106,16 @@ async fn a_password_grants_access_and_changing_it_revokes_access() {
     assert_eq!(get(client, &users.bob, "a").await, "7 etcdserver: permission denied");
 
     let longest = "é".repeat(36);
-    let change = |password: &str| pb::AuthUserChangePasswordRequest {
-        name: "bob".to_owned(),
-        password: password.to_owned(),
-        ..Default::default()
-    };
+    let change = |password: &str| password_change("bob", password);
     users.root("/etcdserverpb.Auth/UserChangePassword", &change(&longest)).await;
     assert_eq!(get(client, &users.bob, "k").await, "16 etcdserver: invalid auth token");
     assert_eq!(try_authenticate(client, "bob", "bob").await.error(), failed);
     assert_eq!(try_authenticate(client, "bob", &longest).await.error(), "0 ");
     assert_eq!(try_authenticate(client, "bob", &format!("{longest}x")).await.error(), failed);
-    let headers = [("token", users.root.as_str())];
-    let too_long = frame(&change(&format!("{longest}x")));
     let path = "/etcdserverpb.Auth/UserChangePassword";
-    let response = client.call_with(path, &headers, too_long).await;
+    let response = client.call_as(&users.root, path, &change(&format!("{longest}x"))).await;
     assert_eq!(response.error(), "2 bcrypt: password length exceeds 72 bytes");
-    let response = client.call_with(path, &headers, frame(&change("a\0a"))).await;
+    let response = client.call_as(&users.root, path, &change("a\0a")).await;
     assert!(response.error().starts_with("3 etcdserver: the password repeats itself"));
 
     // A user without a password can't log in with any.
@@ -134,14 +138,12 @@ async fn a_password_grants_access_and_changing_it_revokes_access() {
 
 #[tokio::test]
 async fn a_learner_authenticates_users_and_lets_only_root_defragment_it() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     member.state.is_learner.store(true, Ordering::Relaxed);
     let path = "/etcdserverpb.Maintenance/Defragment";
     for (name, expected) in [("root", "0 "), ("bob", "7 etcdserver: permission denied")] {
         let token = authenticate(&users.client, name).await;
-        let request = frame(&pb::DefragmentRequest {});
-        let response = users.client.call_with(path, &[("token", &token)], request).await;
+        let response = users.client.call_as(&token, path, &pb::DefragmentRequest {}).await;
         assert_eq!(response.error(), expected);
     }
     member.state.leader.store(0, Ordering::Relaxed);
@@ -152,8 +154,7 @@ async fn a_learner_authenticates_users_and_lets_only_root_defragment_it() {
 #[tokio::test]
 async fn a_grant_replaces_the_permission_for_its_range() {
     const GRANT: &str = "/etcdserverpb.Auth/RoleGrantPermission";
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     let grant = |perm_type: Type, range_end: &'static str| {
         let perm = Permission {
             perm_type: perm_type.into(),
@@ -162,9 +163,8 @@ async fn a_grant_replaces_the_permission_for_its_range() {
         };
         pb::AuthRoleGrantPermissionRequest { name: "keys".to_owned(), perm: Some(perm) }
     };
-    let as_bob = [("token", users.bob.as_str())];
     let may_read_and_write = async || {
-        let written = users.client.call_with(PUT, &as_bob, frame(&kv::put("m1", "v"))).await;
+        let written = users.client.call_as(&users.bob, PUT, &kv::put("m1", "v")).await;
         [get(&users.client, &users.bob, "m1").await == "0 ", written.code == 0]
     };
     // An entry compares the grant only with this permission, which has the same key.
@@ -179,7 +179,7 @@ async fn a_grant_replaces_the_permission_for_its_range() {
         users.root(GRANT, &grant(perm_type, "n")).await;
         assert_eq!(may_read_and_write().await, expected, "{perm_type:?}");
     }
-    let rejected = users.client.call_with(GRANT, &as_bob, frame(&grant(Type::Read, "n"))).await;
+    let rejected = users.client.call_as(&users.bob, GRANT, &grant(Type::Read, "n")).await;
     assert_eq!(rejected.error(), "7 etcdserver: permission denied");
     assert_eq!(may_read_and_write().await, [true, true]);
 
@@ -268,8 +268,7 @@ async fn concurrent_authentications_block_no_other_request() {
 
 #[tokio::test]
 async fn a_burst_of_authentications_on_one_connection_is_served() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (_member, users) = Users::start().await;
     let mut attempts = JoinSet::new();
     for _ in 0..2000 {
         let client = users.client.clone();
@@ -280,8 +279,7 @@ async fn a_burst_of_authentications_on_one_connection_is_served() {
 
 #[tokio::test]
 async fn the_gateway_takes_a_token_from_the_head() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     let send_request = |fields: String| {
         let body = r#"{"key":"aw=="}"#;
         let head = "POST /v3/kv/range HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::SocketAddr;
 
-use api::etcdserverpb::{PutRequest, RangeRequest};
+use api::etcdserverpb::{self as pb, PutRequest, RangeRequest};
 use bytes::Bytes;
 use prost::Message;
 pub(crate) use testkit::grpc::frame;
@@ -16,11 +16,17 @@ use tokio::net::TcpStream;
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// The request for the key `k`.
 pub(crate) fn get() -> RangeRequest {
     kv::range("k", "")
+}
+
+pub(crate) fn serializable_get() -> RangeRequest {
+    RangeRequest { serializable: true, ..get() }
 }
 
 /// A put of the key `k` with a value of this size.
@@ -85,6 +91,29 @@ impl Client {
         self.call_with(path, &[], frame(message)).await
     }
 
+    pub(crate) async fn call_as(
+        &self,
+        token: &str,
+        path: &str,
+        message: &impl Message,
+    ) -> CallResult {
+        self.call_with(path, &[("token", token)], frame(message)).await
+    }
+
+    /// Returns the revision of the put, which must succeed.
+    pub(crate) async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> i64 {
+        let response: pb::PutResponse = self.call(PUT, &kv::put(key, value)).await.ok();
+        response.header.expect("a header").revision
+    }
+
+    pub(crate) async fn grant(&self, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
+        self.call(GRANT, &pb::LeaseGrantRequest { id, ttl }).await.ok()
+    }
+
+    pub(crate) async fn status(&self) -> pb::StatusResponse {
+        self.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.ok()
+    }
+
     pub(crate) async fn call_with(
         &self,
         path: &str,
@@ -128,6 +157,24 @@ pub(crate) fn raw_call(stream: u32, path: &str, message: &impl Message) -> Vec<u
         bytes.extend(payload);
     }
     bytes
+}
+
+/// A frame of HTTP/2.
+pub(crate) struct Frame<'a> {
+    pub(crate) kind: u8,
+    pub(crate) flags: u8,
+    pub(crate) payload: &'a [u8],
+}
+
+/// The complete frames in what a server has written.
+pub(crate) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = Frame<'_>> {
+    std::iter::from_fn(move || {
+        let (&[high, middle, low, kind, flags, ..], rest) = bytes.split_first_chunk::<9>()?;
+        let len = u32::from_be_bytes([0, high, middle, low]) as usize;
+        let (payload, rest) = rest.split_at_checked(len)?;
+        bytes = rest;
+        Some(Frame { kind, flags, payload })
+    })
 }
 
 /// A call that is open.

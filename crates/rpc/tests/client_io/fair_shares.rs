@@ -10,12 +10,10 @@ use bytes::Bytes;
 use rpc::Limits;
 use testkit::{eventually, eventually_async, kv};
 
-use crate::client::{Call, Client, PREFACE, PUT, RANGE, frame, put_bytes, raw_call};
+use crate::client::{
+    Call, Client, DELETE, PREFACE, PUT, RANGE, frame, put_bytes, raw_call, serializable_get,
+};
 use crate::member::{Member, limits, read_until_closed};
-
-fn get() -> pb::RangeRequest {
-    pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() }
-}
 
 async fn put(client: &Client, bytes: usize) {
     assert_eq!(client.call(PUT, &put_bytes(bytes)).await.code, 0);
@@ -106,7 +104,7 @@ async fn incomplete_requests_are_evicted_for_others() {
     for _ in 0..8 {
         put(&honest, 1_000_000).await;
     }
-    assert_eq!(honest.call(RANGE, &get()).await.code, 0);
+    assert_eq!(honest.call(RANGE, &serializable_get()).await.code, 0);
 }
 
 #[tokio::test]
@@ -131,7 +129,7 @@ async fn with_too_many_calls_each_connection_has_its_share() {
     wait_until_accepted(&honest).await;
     open_calls.into_iter().for_each(Call::reset);
     wait_until_accepted(&hostile).await;
-    assert_eq!(hostile.call(RANGE, &get()).await.code, 0);
+    assert_eq!(hostile.call(RANGE, &serializable_get()).await.code, 0);
 }
 
 #[tokio::test]
@@ -140,12 +138,12 @@ async fn the_oldest_incomplete_requests_of_all_reactors_are_ended() {
     let mut open_calls = Vec::new();
     for _ in 0..3 {
         let client = member.connect_to_new_reactor().await;
-        assert_eq!(client.call(RANGE, &get()).await.code, 0);
+        assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
         for _ in 0..2 {
             open_calls.push(partial_call(&client, 900 << 10).await);
         }
         // When this is answered, the reactor has begun to receive the other calls.
-        assert_eq!(client.call(RANGE, &get()).await.code, 0);
+        assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
     }
     // No reactor exceeds the limit by itself, and the first one has no further input.
     for call in open_calls.drain(..2) {
@@ -181,7 +179,7 @@ async fn the_memory_of_waiting_changes_is_limited() {
     let mut calls = Vec::new();
     for bytes in [10_000, 10_000, 10, 10_000] {
         calls.push(client.start(PUT, &[], frame(&put_bytes(bytes))).await);
-        assert_eq!(client.call(RANGE, &get()).await.code, 0);
+        assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
     }
     let rejected = calls.pop().expect("four").result().await;
     assert_eq!(rejected.error(), "2 etcdserver: too many requests");
@@ -194,7 +192,7 @@ async fn the_memory_of_waiting_changes_is_limited() {
 
 /// Whether a complete call is rejected instead of answered.
 async fn is_rejected(client: &Client) -> bool {
-    client.start(RANGE, &[], frame(&get())).await.ended().await.is_some()
+    client.start(RANGE, &[], frame(&serializable_get())).await.ended().await.is_some()
 }
 
 async fn wait_until_accepted(client: &Client) {
@@ -213,16 +211,16 @@ async fn unread_responses_are_evicted_for_others() {
     // This client has small windows and reads nothing.
     let mut non_reading = member.connect();
     // After the first few calls, the member may close the connection at any time.
-    let calls = (1..200).step_by(2).flat_map(|stream| raw_call(stream, RANGE, &get()));
+    let calls = (1..200).step_by(2).flat_map(|stream| raw_call(stream, RANGE, &serializable_get()));
     non_reading.write_all(&Vec::from_iter(PREFACE.iter().copied().chain(calls))).expect("open");
     for _ in 0..20 {
-        let response: pb::RangeResponse = honest.call(RANGE, &get()).await.ok();
+        let response: pb::RangeResponse = honest.call(RANGE, &serializable_get()).await.ok();
         assert_eq!(response.kvs[0].value.len(), 1 << 20);
     }
     // The unread responses exceed the limit, so its connection is closed and the memory is free
     // again.
     assert!(read_until_closed(non_reading).len() < 1 << 20);
-    assert_eq!(honest.call(RANGE, &get()).await.code, 0);
+    assert_eq!(honest.call(RANGE, &serializable_get()).await.code, 0);
 }
 
 #[tokio::test]
@@ -230,28 +228,26 @@ async fn a_client_that_does_not_read_keeps_no_pages_of_the_file() {
     const KEY_COUNT: i64 = 16;
     let (member, client) = Member::with_client(limits()).await;
     for record in 0..KEY_COUNT {
-        let put = kv::put(format!("k{record}"), vec![b'x'; 1 << 20]);
-        assert_eq!(client.call(PUT, &put).await.code, 0);
+        client.put(format!("k{record}"), vec![b'x'; 1 << 20]).await;
     }
     // The compaction waits until the key-value pairs are in the file.
     compact(&client, 1 + KEY_COUNT).await;
-    let all = pb::RangeRequest { range_end: "l".into(), ..get() };
+    let all = pb::RangeRequest { range_end: "l".into(), ..serializable_get() };
     let mut non_reading = member.connect();
     non_reading.write_all(PREFACE).expect("open");
     non_reading.write_all(&raw_call(1, RANGE, &all)).expect("open");
     // The client has received as much of its response as its window permits. When another call is
     // answered, that iteration is over.
     non_reading.read_exact(&mut [0; 40_000]).expect("the beginning");
-    assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
     let delete = kv::delete("k", "l");
-    assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
+    assert_eq!(client.call(DELETE, &delete).await.code, 0);
     compact(&client, 2 + KEY_COUNT).await;
     for more in 1..4 {
         put(&client, 1).await;
         compact(&client, 2 + KEY_COUNT + more).await;
     }
-    let status: pb::StatusResponse =
-        client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.ok();
+    let status = client.status().await;
     assert!(status.db_size > KEY_COUNT << 20, "{status:?}");
     assert!(status.db_size_in_use < 1 << 20, "{} bytes in use", status.db_size_in_use);
 }
@@ -268,10 +264,9 @@ async fn long_lists_are_read_only_as_fast_as_their_client_takes_them() {
     let lister = Client::connect(member.address).await;
     let writer = Client::connect(member.address).await;
     for record in 0..200 {
-        let put = kv::put(format!("l{record}"), vec![b'x'; 20_000]);
-        assert_eq!(writer.call(PUT, &put).await.code, 0);
+        writer.put(format!("l{record}"), vec![b'x'; 20_000]).await;
     }
-    let list = pb::RangeRequest { key: "l".into(), range_end: "m".into(), ..get() };
+    let list = pb::RangeRequest { key: "l".into(), range_end: "m".into(), ..serializable_get() };
     let mut calls = Vec::new();
     for _ in 0..24 {
         calls.push(lister.start(RANGE, &[], frame(&list)).await);

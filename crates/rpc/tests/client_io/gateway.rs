@@ -1,6 +1,7 @@
 //! Tests of the JSON gateway over real sockets.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
+use std::net::TcpStream;
 
 use testkit::{eventually, http_with};
 
@@ -91,20 +92,22 @@ fn a_value_without_end_is_rejected() {
     assert!(send_request(&member, "/v3/kv/range", r#"{"key":"YQ=="}"#).starts_with("200 "));
 }
 
-/// The lines of a streamed response, without the lengths of chunks.
-fn lines(socket: impl std::io::Read) -> impl Iterator<Item = String> {
+/// Watches the key `foo`, and returns the lines of the response that follow the creation, without
+/// the lengths of chunks.
+fn watch(mut socket: &TcpStream) -> impl Iterator<Item = String> {
+    let request = post("/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#);
+    socket.write_all(request.as_bytes()).expect("open");
     let lines = BufReader::new(socket).lines().map(|line| line.expect("open"));
-    lines.filter(|line| line.starts_with('{'))
+    let mut lines = lines.filter(|line| line.starts_with('{'));
+    assert!(lines.next().expect("a line").contains(r#""created":true"#));
+    lines
 }
 
 #[test]
 fn a_watch_ends_with_its_client() {
     let member = Member::start();
     let socket = member.connect();
-    let request = post("/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#);
-    (&socket).write_all(request.as_bytes()).expect("open");
-    let mut watch = lines(&socket);
-    assert!(watch.next().expect("a line").contains(r#""created":true"#));
+    let mut watch = watch(&socket);
     send_request(&member, "/v3/kv/put", r#"{"key":"Zm9v"}"#);
     let event = watch.next().expect("a line");
     assert!(event.contains(r#""events":[{"kv":{"key":"Zm9v","create_revision":"2""#), "{event}");
@@ -118,10 +121,7 @@ fn a_watch_ends_with_its_client() {
 fn each_message_of_a_stream_is_one_chunk() {
     let member = Member::start();
     let socket = member.connect();
-    let request = post("/v3/watch", r#"{"create_request":{"key":"Zm9v"}}"#);
-    (&socket).write_all(request.as_bytes()).expect("open");
-    let mut watch = lines(&socket);
-    assert!(watch.next().expect("a line").contains(r#""created":true"#));
+    let mut watch = watch(&socket);
     let values = [1, 400_000, 1, 1, 70_000, 400_000].map(|length| "dnZ2".repeat(length));
     for value in &values {
         send_request(&member, "/v3/kv/put", &format!(r#"{{"key":"Zm9v","value":"{value}"}}"#));

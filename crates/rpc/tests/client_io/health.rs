@@ -106,9 +106,8 @@ async fn neither_alarms_nor_a_lost_leader_are_reported() {
 
 #[tokio::test]
 async fn a_learner_has_no_health() {
-    let member = Member::start();
+    let (member, client) = Member::start_with_client().await;
     member.state.is_learner.store(true, Ordering::Relaxed);
-    let client = Client::connect(member.address).await;
     for path in [CHECK, LIST, WATCH] {
         let rejected = client.call(path, &service("")).await;
         assert_eq!(rejected.error(), "9 etcdserver: rpc not supported for learner", "{path}");

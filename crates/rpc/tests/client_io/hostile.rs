@@ -1,37 +1,25 @@
 use std::io::{Read as _, Write as _};
 
 use api::etcdserverpb as pb;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use testkit::kv;
 
-use crate::client::{Client, PUT, RANGE, WATCH, frame};
+use crate::client::{Client, PUT, RANGE, WATCH, frame, frames, serializable_get};
 use crate::member::{Member, NEVER, limits, read_until_closed};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
 
-fn get() -> pb::RangeRequest {
-    pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() }
-}
-
 async fn assert_serves(member: &Member) {
     let client = Client::connect(member.address).await;
-    assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
 }
 
 /// The code and the text of the first GOAWAY in what a server has written.
 fn go_away(bytes: &[u8]) -> Option<(u32, String)> {
-    let mut rest = bytes;
-    while let Some((head, after)) = rest.split_at_checked(9) {
-        let len = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
-        let (payload, after) = after.split_at_checked(len)?;
-        if head[3] == 7 {
-            let code = u32::from_be_bytes(payload[4..8].try_into().ok()?);
-            return Some((code, String::from_utf8_lossy(&payload[8..]).into_owned()));
-        }
-        rest = after;
-    }
-    None
+    let payload = frames(bytes).find(|frame| frame.kind == 7)?.payload;
+    let code = u32::from_be_bytes(payload[4..8].try_into().ok()?);
+    Some((code, String::from_utf8_lossy(&payload[8..]).into_owned()))
 }
 
 fn ping() -> Vec<u8> {
@@ -87,7 +75,7 @@ async fn idle_connections_cost_nobody_anything() {
     }
     assert_serves(&member).await;
     drop(partial);
-    assert_eq!(idle[99].call(RANGE, &get()).await.code, 0);
+    assert_eq!(idle[99].call(RANGE, &serializable_get()).await.code, 0);
 }
 
 #[tokio::test]
@@ -101,18 +89,18 @@ async fn streams_that_are_opened_and_left() {
         call.send_bytes(Bytes::from_static(half), false);
         open_calls.push(call);
     }
-    assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
     for call in open_calls {
         call.reset();
     }
-    assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
 }
 
 #[tokio::test]
 async fn the_number_of_streams_is_limited() {
     let (_member, client) =
         Member::with_client(rpc::Limits { max_concurrent_streams: 10, ..limits() }).await;
-    assert_eq!(client.call(RANGE, &get()).await.code, 0);
+    assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
     let mut open = Vec::new();
     for _ in 0..10 {
         open.push(client.open(RANGE, &[]).await);
@@ -120,7 +108,7 @@ async fn the_number_of_streams_is_limited() {
     // The client holds back the eleventh call until one of the ten ends.
     let eleventh = tokio::spawn({
         let client = client.clone();
-        async move { client.call(RANGE, &get()).await.code }
+        async move { client.call(RANGE, &serializable_get()).await.code }
     });
     tokio::task::yield_now().await;
     assert!(!eleventh.is_finished());
@@ -130,19 +118,14 @@ async fn the_number_of_streams_is_limited() {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_gets_its_responses_later() {
-    let member = Member::start();
-    let writer = Client::connect(member.address).await;
+    let (member, writer) = Member::start_with_client().await;
     let value = vec![b'x'; 1 << 20];
-    let put = kv::put("k", value.clone());
-    assert_eq!(writer.call(PUT, &put).await.code, 0);
+    writer.put("k", &value).await;
     let slow = Client::connect(member.address).await;
     let mut calls = Vec::new();
     for n in 0..80 {
-        let mut call = slow.open(RANGE, &[]).await;
-        let mut get = get();
-        get.serializable = n % 2 == 0;
-        call.send_bytes(frame(&get), true);
-        calls.push(call);
+        let get = pb::RangeRequest { serializable: n % 2 == 0, ..kv::range("k", "") };
+        calls.push(slow.start(RANGE, &[], frame(&get)).await);
     }
     assert_serves(&member).await;
     // All responses are read at the same time, because unread data on one stream uses up the
@@ -158,10 +141,8 @@ async fn a_client_that_does_not_read_gets_its_responses_later() {
 async fn a_message_in_one_byte_chunks() {
     let (_member, client) = Member::start_with_client().await;
     let mut call = client.open(RANGE, &[]).await;
-    for byte in frame(&get()) {
-        let mut chunk = BytesMut::new();
-        chunk.put_u8(byte);
-        call.send_bytes(chunk.freeze(), false);
+    for byte in frame(&serializable_get()) {
+        call.send_bytes(vec![byte].into(), false);
         tokio::task::yield_now().await;
     }
     call.half_close();
@@ -173,7 +154,7 @@ async fn rapid_resets_are_survived() {
     let (member, client) = Member::start_with_client().await;
     for _ in 0..3000 {
         let mut call = client.open(RANGE, &[]).await;
-        call.send(&get());
+        call.send(&serializable_get());
         call.reset();
     }
     assert_serves(&member).await;

@@ -8,15 +8,13 @@ use bytes::Bytes;
 use serde_json::Value;
 use testkit::kv;
 
-use crate::client::{Call, Client, PUT, RANGE, TXN, frame};
+use crate::client::{Call, Client, DELETE, PUT, RANGE, TXN, frame};
 use crate::deadlines::{SHORT_TIMEOUT, fill, get_all, settle};
 use crate::endpoints::get_endpoint;
 use crate::member::Member;
 
 /// A request of each kind that waits for consensus, with its method as its key.
 fn requests() -> [(&'static str, Bytes); 4] {
-    const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
-
     [
         (PUT, frame(&kv::put(PUT, ""))),
         (TXN, frame(&kv::txn([RequestPut(kv::put(TXN, ""))]))),

@@ -4,11 +4,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use api::etcdserverpb as pb;
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use rpc::Limits;
-use testkit::{eventually_async, in_time, kv};
+use testkit::{eventually_async, in_time};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -149,23 +148,20 @@ async fn incomplete_requests_of_http2_give_way_to_others() {
     assert_eq!(head(response).await.status(), 200);
 }
 
-async fn fill(member: &Member, records: usize) {
-    let client = Client::connect(member.address).await;
-    for record in 0..records {
-        let value = vec![b'x'; 1 << 20].into();
-        let put = pb::PutRequest { key: format!("k{record}").into(), value, ..Default::default() };
-        assert_eq!(client.call(PUT, &put).await.code, 0);
-    }
-}
-
-#[tokio::test]
-async fn a_response_that_is_not_read_is_cancelled_when_memory_is_short() {
+/// Starts a member with a stopped clock, whose list is larger than its memory for responses.
+async fn short_of_memory() -> Member {
     let member = Member::with_stopped_clock(Limits {
         unwritten_bytes_max: 512 << 10,
         stall_timeout: Duration::ZERO,
         ..limits()
     });
-    fill(&member, 1).await;
+    Client::connect(member.address).await.put("k0", vec![b'x'; 1 << 20]).await;
+    member
+}
+
+#[tokio::test]
+async fn a_response_that_is_not_read_is_cancelled_when_memory_is_short() {
+    let member = short_of_memory().await;
     let (response, _) =
         send_http2(&connect_http2(&member).await, "/v3/kv/range", LIST.into(), true).await;
     // The client opens its window no further. The member ends the stream, or the whole connection.
@@ -175,12 +171,7 @@ async fn a_response_that_is_not_read_is_cancelled_when_memory_is_short() {
     while in_time("a reset", body.data()).await.expect("the response is not complete").is_ok() {}
     drop(body);
 
-    let member = Member::with_stopped_clock(Limits {
-        unwritten_bytes_max: 512 << 10,
-        stall_timeout: Duration::ZERO,
-        ..limits()
-    });
-    fill(&member, 1).await;
+    let member = short_of_memory().await;
     let mut socket = member.connect_unix();
     socket.write_all(&post("/v3/kv/range", LIST.len(), LIST)).await.expect("open");
     in_time("a response", socket.read_exact(&mut [0; 4])).await.expect("open");
@@ -200,9 +191,8 @@ async fn events_delayed_by_backpressure_arrive_in_order() {
     socket.write_all(&post("/v3/watch", watch.len(), watch)).await.expect("open");
     in_time("the watch to be created", socket.read_exact(&mut [0; 4])).await.expect("open");
     let client = Client::connect(member.address).await;
-    let put = kv::put("k", vec![0; 50_000]);
     for _ in 0..40 {
-        assert_eq!(client.call(PUT, &put).await.code, 0);
+        client.put("k", vec![0; 50_000]).await;
     }
     let mut lines = BufReader::new(socket).lines();
     let mut versions = Vec::new();
@@ -230,9 +220,7 @@ async fn many_reads_on_one_connection_of_http2_share_its_permits() {
 #[tokio::test]
 async fn a_client_may_wait_for_all_headers_before_it_reads_a_body() {
     let member = Member::start();
-    let value = vec![b'x'; 400 << 10].into();
-    let put = pb::PutRequest { key: "k".into(), value, ..Default::default() };
-    assert_eq!(Client::connect(member.address).await.call(PUT, &put).await.code, 0);
+    Client::connect(member.address).await.put("k", vec![b'x'; 400 << 10]).await;
     let client = connect_http2(&member).await;
     let mut responses = Vec::new();
     let mut unread = Vec::new();
@@ -263,10 +251,7 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
         });
         let writer = Client::connect(member.address).await;
         for record in 0..records {
-            let value = vec![b'x'; row_bytes].into();
-            let put =
-                pb::PutRequest { key: format!("k{record}").into(), value, ..Default::default() };
-            assert_eq!(writer.call(PUT, &put).await.code, 0);
+            writer.put(format!("k{record}"), vec![b'x'; row_bytes]).await;
         }
         let client = connect_http2(&member).await;
         let mut lists = Vec::new();
@@ -362,7 +347,6 @@ async fn a_websocket_that_only_keeps_buffers_outlasts_incomplete_requests() {
     let mut clients: JoinSet<_> =
         (0..8).map(|_| exchange(member.address, request.clone())).collect();
     assert!(clients.join_next().await.expect("eight").expect("no panic").contains(REJECTION));
-    let put = kv::put("k", "");
-    assert_eq!(Client::connect(member.address).await.call(PUT, &put).await.code, 0);
+    Client::connect(member.address).await.put("k", "").await;
     expect_text(&mut socket, "events").await;
 }

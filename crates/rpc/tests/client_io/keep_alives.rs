@@ -5,11 +5,10 @@ use api::etcdserverpb as pb;
 use testkit::{eventually_async, kv};
 
 use crate::auth::Users;
-use crate::client::{Call, Client, PUT, frame};
+use crate::client::{Call, Client, GRANT, PUT, frame};
 use crate::member::{LEADER_REQUESTS_MAX, Member};
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 
 async fn next(stream: &mut Call) -> (i64, i64, Option<i64>) {
     let response: pb::LeaseKeepAliveResponse = stream.next().await.expect("an answer");
@@ -19,8 +18,7 @@ async fn next(stream: &mut Call) -> (i64, i64, Option<i64>) {
 #[tokio::test]
 async fn responses_come_in_the_order_of_the_requests() {
     let (member, client) = Member::start_with_client().await;
-    let grant = pb::LeaseGrantRequest { id: 5, ttl: 60 };
-    let _: pb::LeaseGrantResponse = client.call(GRANT, &grant).await.ok();
+    client.grant(5, 60).await;
     member.mock.reverse_responses(200);
     let mut stream = client.open(KEEP_ALIVE, &[]).await;
     for id in 0..1000 {
@@ -79,7 +77,7 @@ async fn a_response_has_the_revision_from_before_the_keep_alive() {
     stream.send(&pb::LeaseKeepAliveRequest { id: 1 });
     let has_arrived = async || !member.mock.leader_requests().is_empty();
     eventually_async("the keep-alive at the leader", has_arrived).await;
-    let _: pb::PutResponse = client.call(PUT, &kv::put("k", "v")).await.ok();
+    client.put("k", "v").await;
     stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
     assert_eq!(next(&mut stream).await, (1, 0, Some(1)));
     assert_eq!(next(&mut stream).await, (2, 0, Some(2)));
@@ -87,8 +85,7 @@ async fn a_response_has_the_revision_from_before_the_keep_alive() {
 
 #[tokio::test]
 async fn only_a_rejected_keep_alive_waits_for_this_member_to_catch_up() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     for (id, key) in [(1, "k"), (2, "a")] {
         users.root(GRANT, &pb::LeaseGrantRequest { id, ttl: 60 }).await;
         users.root(PUT, &pb::PutRequest { lease: id, ..kv::put(key, "v") }).await;

@@ -12,23 +12,24 @@ use prost::Message as _;
 use testkit::kv;
 
 use crate::auth::Users;
-use crate::client::{RANGE, TXN, frame};
+use crate::client::{DELETE, RANGE, TXN, frame};
 use crate::member::Member;
 
-const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 const DENIED: &str = "7 etcdserver: permission denied";
 /// The ends of a range from `k/` with one key, and of one with all keys.
 const SMALL: &str = "k/00/001";
 const LARGE: &str = "k0";
 
-/// A member at cluster version 3.7, below which the writes of a limited user catch up in any case.
-fn current_member() -> Member {
+/// A member with users at cluster version 3.7, below which the writes of a limited user catch up in
+/// any case.
+async fn current_member() -> (Member, Users) {
     let member = Member::start();
     let version = ClusterVersionSetRequest { ver: "3.7.0".to_owned() }.encode_to_vec();
     let op = Some(OpRef::ClusterVersionSet(&version));
     let data = InternalRequestRef { id: 1, op, ..Default::default() }.encode_to_vec().into();
     member.commit(replica::Proposal::new(1, data));
-    member
+    let users = Users::enabled(&member).await;
+    (member, users)
 }
 
 /// Writes more keys than a small transaction may visit.
@@ -40,8 +41,7 @@ async fn fill(users: &Users) {
 }
 
 async fn revision(users: &Users) -> i64 {
-    let get = frame(&kv::range("k", ""));
-    let response = users.client.call_with(RANGE, &[("token", &users.root)], get).await;
+    let response = users.client.call_as(&users.root, RANGE, &kv::range("k", "")).await;
     response.ok::<pb::RangeResponse>().header.expect("a header").revision
 }
 
@@ -82,8 +82,7 @@ fn touching(key: &str) -> Vec<pb::TxnRequest> {
 
 #[tokio::test]
 async fn the_size_of_a_write_does_not_change_whether_it_is_permitted() {
-    let member = current_member();
-    let users = Users::enabled(&member).await;
+    let (member, users) = current_member().await;
     for (token, expected) in [
         (None, "3 etcdserver: user name is empty"),
         (Some(&users.alice), DENIED),
@@ -105,13 +104,12 @@ async fn the_size_of_a_write_does_not_change_whether_it_is_permitted() {
 
 #[tokio::test]
 async fn one_forbidden_key_denies_a_large_write() {
-    let member = current_member();
-    let users = Users::enabled(&member).await;
+    let (_member, users) = current_member().await;
     fill(&users).await;
     for (key, expected) in [("kk", "0 "), ("z", DENIED)] {
         for txn in touching(key) {
             let before = revision(&users).await;
-            let response = users.client.call_with(TXN, &[("token", &users.bob)], frame(&txn)).await;
+            let response = users.client.call_as(&users.bob, TXN, &txn).await;
             assert_eq!(response.error(), expected, "{txn:?}");
             assert_eq!(revision(&users).await > before, response.code == 0);
         }
@@ -120,8 +118,7 @@ async fn one_forbidden_key_denies_a_large_write() {
 
 #[tokio::test]
 async fn a_lagging_member_decides_a_large_write_by_the_current_permissions() {
-    let member = current_member();
-    let users = Users::enabled(&member).await;
+    let (member, users) = current_member().await;
     fill(&users).await;
     let perm = api::authpb::Permission { perm_type: 2, key: "z".into(), range_end: Bytes::new() };
     let role = "other".to_owned();
@@ -131,8 +128,7 @@ async fn a_lagging_member_decides_a_large_write_by_the_current_permissions() {
     // The requests to grant and to revoke a role have the same fields.
     let membership = pb::AuthUserGrantRoleRequest { user: "bob".to_owned(), role };
     for txn in touching("z") {
-        let write =
-            async || users.client.call_with(TXN, &[("token", &users.bob)], frame(&txn)).await;
+        let write = async || users.client.call_as(&users.bob, TXN, &txn).await;
         member.mock.lag();
         users.root("/etcdserverpb.Auth/UserGrantRole", &membership).await;
         assert_eq!(write().await.error(), "0 ", "{txn:?}");

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rpc::Limits;
 use testkit::{eventually_async, kv};
 
-use crate::client::{CallResult, Client, PUT, RANGE, TXN, WATCH, frame};
+use crate::client::{CallResult, Client, DELETE, GRANT, PUT, RANGE, TXN, WATCH, frame};
 use crate::deadlines::{SHORT_TIMEOUT, settle, sum};
 use crate::member::{Member, limits};
 
@@ -22,21 +22,22 @@ const UNKNOWN: &str = "14 etcdserver: request timed out";
 const NO_LEADER: &str = "14 etcdserver: no leader";
 
 /// A member whose consensus does not respond. Its requests wait as long as their clients.
-fn start(leader: u64) -> Member {
-    unresponsive(Member::with_limits(limits()), leader)
+async fn start(leader: u64) -> (Member, Client) {
+    unresponsive(Member::start(), leader).await
 }
 
 /// The same with a request timeout of a second, and a stopped clock.
-fn start_with_timeout(leader: u64) -> Member {
+async fn start_with_timeout(leader: u64) -> (Member, Client) {
     let disk_timeout = Duration::from_secs(1);
     let limits = Limits { election_timeout: Duration::ZERO, disk_timeout, ..limits() };
-    unresponsive(Member::with_stopped_clock(limits), leader)
+    unresponsive(Member::with_stopped_clock(limits), leader).await
 }
 
-fn unresponsive(member: Member, leader: u64) -> Member {
+async fn unresponsive(member: Member, leader: u64) -> (Member, Client) {
     member.state.leader.store(leader, Ordering::Relaxed);
     member.mock.pause();
-    member
+    let client = Client::connect(member.address).await;
+    (member, client)
 }
 
 fn get(serializable: bool) -> pb::RangeRequest {
@@ -51,11 +52,11 @@ fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
     let compact = |physical| frame(&pb::CompactionRequest { revision: 1, physical });
     vec![
         (PUT, frame(&kv::put("k", "")), NOT_DONE, UNKNOWN),
-        ("/etcdserverpb.KV/DeleteRange", frame(&kv::put("k", "")), NOT_DONE, UNKNOWN),
+        (DELETE, frame(&kv::put("k", "")), NOT_DONE, UNKNOWN),
         (TXN, frame(&kv::txn([RequestPut(kv::put("k", ""))])), NOT_DONE, UNKNOWN),
         (COMPACT, compact(false), NOT_DONE, UNKNOWN),
         (COMPACT, compact(true), NOT_DONE, UNKNOWN),
-        ("/etcdserverpb.Lease/LeaseGrant", frame(&alarm), NOT_DONE, UNKNOWN),
+        (GRANT, frame(&alarm), NOT_DONE, UNKNOWN),
         ("/etcdserverpb.Lease/LeaseRevoke", frame(&alarm), NOT_DONE, UNKNOWN),
         ("/etcdserverpb.Maintenance/Alarm", frame(&alarm), NOT_DONE, UNKNOWN),
         (RANGE, frame(&get(false)), UNKNOWN, UNKNOWN),
@@ -79,8 +80,7 @@ fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
 }
 
 async fn assert_ends(leader: u64) {
-    let member = start_with_timeout(leader);
-    let client = Client::connect(member.address).await;
+    let (member, client) = start_with_timeout(leader).await;
     let mut failing = Vec::new();
     for (path, request, without_leader, with_leader) in calls() {
         let call = client.start(path, &[], request).await;
@@ -102,17 +102,15 @@ async fn each_kind_of_call_ends_as_in_etcd() {
 
 #[tokio::test]
 async fn an_unreachable_leader_is_named_as_the_reason() {
-    let member = start_with_timeout(2);
+    let (member, client) = start_with_timeout(2).await;
     member.start_clock().await;
-    let client = Client::connect(member.address).await;
     let lost = "14 etcdserver: request timed out, possibly due to connection lost";
     assert_eq!(client.call(PUT, &kv::put("k", "")).await.error(), lost);
 }
 
 #[tokio::test]
 async fn calls_that_require_a_leader_do_not_wait_for_one() {
-    let member = start(0);
-    let client = Client::connect(member.address).await;
+    let (_member, client) = start(0).await;
     let required = [("hasleader", "true")];
     let range = client.call_with(RANGE, &required, frame(&get(true))).await;
     assert_eq!(range.error(), NO_LEADER);
@@ -123,9 +121,8 @@ async fn calls_that_require_a_leader_do_not_wait_for_one() {
 /// When there is a leader again, only the changes whose callers still wait are made.
 #[tokio::test]
 async fn a_write_waits_for_a_leader_as_long_as_its_client() {
-    let member = start(0);
+    let (member, client) = start(0).await;
     member.mock.resume();
-    let client = Client::connect(member.address).await;
     let soon = [("grpc-timeout", "100m")];
     assert_eq!(client.call_with(PUT, &soon, frame(&kv::put("late", ""))).await.error(), NOT_DONE);
     let remove = frame(&pb::MemberRemoveRequest { id: 5 });
@@ -150,17 +147,14 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
 
 #[tokio::test]
 async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits() {
-    let member = start(1);
+    let (member, client) = start(1).await;
     member.mock.lose(4);
-    let client = Client::connect(member.address).await;
     assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&kv::put("late", ""))).await.code, 0);
     let cancelled = client.start(PUT, &[], frame(&kv::put("given up", ""))).await;
     let mut waiting = client.start(PUT, &[], frame(&kv::put("k", ""))).await;
-    // The member answers this after it has read what the client has sent before.
-    let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
-    catch_up().await;
+    client.catch_up().await;
     cancelled.reset();
-    catch_up().await;
+    client.catch_up().await;
     member.mock.resume();
     waiting.next::<pb::PutResponse>().await.expect("done");
     let all = kv::range("\0", "\0");
@@ -183,21 +177,18 @@ async fn cancel_writes(client: &Client) {
     ] {
         calls.push(client.start(path, &[], request).await);
     }
-    // The member answers this after it has read what the client has sent before.
-    let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
-    catch_up().await;
+    client.catch_up().await;
     calls.into_iter().for_each(crate::client::Call::reset);
-    catch_up().await;
+    client.catch_up().await;
 }
 
 /// etcd's alert for failed proposals rests on this count. It leaves out membership changes.
 #[tokio::test]
 async fn each_write_that_is_cancelled_counts_as_one_failed_proposal() {
     for (leader, rejection) in [(0, None), (1, None), (1, Some(api::Error::TooManyRequests))] {
-        let member = start(leader);
+        let (member, client) = start(leader).await;
         member.add(&cluster::Member { id: 5, is_learner: true, ..Default::default() }, Some(60));
         member.mock.reject(rejection);
-        let client = Client::connect(member.address).await;
         cancel_writes(&client).await;
         member.state.leader.store(1, Ordering::Relaxed);
         member.mock.resume();
@@ -209,9 +200,8 @@ async fn each_write_that_is_cancelled_counts_as_one_failed_proposal() {
 
 #[tokio::test]
 async fn a_compaction_is_waited_for_as_long_as_it_takes() {
-    let member = start_with_timeout(1);
+    let (member, client) = start_with_timeout(1).await;
     member.mock.resume();
-    let client = Client::connect(member.address).await;
     for _ in 0..3 {
         assert_eq!(client.call(PUT, &kv::put("k", "")).await.code, 0);
     }

@@ -1,12 +1,12 @@
 use std::io::{Read as _, Write as _};
-use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use rpc::Limits;
 
-use crate::client::{Client, PREFACE, PUT, RANGE, WATCH, frame, get, put_bytes, raw_call};
-use crate::member::{Member, limits};
+use crate::client::{
+    PREFACE, PUT, RANGE, WATCH, frame, frames, get, put_bytes, raw_call, serializable_get,
+};
+use crate::member::Member;
 
 type Headers = &'static [(&'static str, &'static str)];
 
@@ -109,30 +109,6 @@ async fn bodies_that_end_early() {
 }
 
 #[tokio::test]
-async fn calls_time_out() {
-    let (member, client) = Member::start_with_client().await;
-    member.mock.pause();
-    let short = [("grpc-timeout", "50m")];
-    let (put, range) = tokio::join!(
-        client.call_with(PUT, &short, frame(&put_bytes(1))),
-        client.call_with(RANGE, &short, frame(&get())),
-    );
-    assert_eq!(put.error(), "14 etcdserver: request timed out");
-    assert_eq!(range.error(), "4 context deadline exceeded");
-    // Without a client's deadline, the member's own limit counts.
-    let disk_timeout = Duration::from_millis(50);
-    let (member, client) =
-        Member::with_client(Limits { election_timeout: Duration::ZERO, disk_timeout, ..limits() })
-            .await;
-    member.mock.pause();
-    let one = put_bytes(1);
-    let key = get();
-    let (put, range) = tokio::join!(client.call(PUT, &one), client.call(RANGE, &key));
-    assert_eq!(put.error(), "14 etcdserver: request timed out");
-    assert_eq!(range.error(), "14 etcdserver: request timed out");
-}
-
-#[tokio::test]
 async fn consensus_may_reject() {
     let (member, client) = Member::start_with_client().await;
     member.mock.reject(Some(api::Error::LeaderChanged));
@@ -185,13 +161,8 @@ fn an_iteration_is_one_batch_one_wake_up_and_one_write() {
 }
 
 /// The number of frames that end a stream.
-fn ends_of_streams(mut bytes: &[u8]) -> usize {
-    let mut ends = 0;
-    while let Some((&[_, high, low, kind, flags, ..], _)) = bytes.split_first_chunk::<9>() {
-        ends += usize::from(matches!(kind, 0 | 1) && flags & 1 != 0);
-        bytes = &bytes[9 + usize::from(high) * 256 + usize::from(low)..];
-    }
-    ends
+fn ends_of_streams(bytes: &[u8]) -> usize {
+    frames(bytes).filter(|frame| matches!(frame.kind, 0 | 1) && frame.flags & 1 != 0).count()
 }
 
 #[tokio::test]
@@ -203,20 +174,16 @@ async fn learners_serve_little() {
     assert_eq!(client.call(RANGE, &get()).await.error(), rejected);
     let watch = client.call(WATCH, &pb::WatchRequest::default()).await;
     assert_eq!(watch.error(), rejected);
-    let mut serializable = get();
-    serializable.serializable = true;
-    assert_eq!(client.call(RANGE, &serializable).await.code, 0);
-    let status = client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await;
-    assert_eq!(status.code, 0);
+    assert_eq!(client.call(RANGE, &serializable_get()).await.code, 0);
+    client.status().await;
     let path = "/etcdserverpb.Maintenance/Defragment";
     assert_eq!(client.call(path, &pb::DefragmentRequest {}).await.code, 0);
 }
 
 #[tokio::test]
 async fn nothing_is_served_before_the_cluster_has_a_version() {
-    let member = Member::start();
+    let (member, client) = Member::start_with_client().await;
     *member.state.cluster_version.write() = None;
-    let client = Client::connect(member.address).await;
     assert_eq!(client.call(RANGE, &get()).await.error(), "9 etcdserver: not capable");
     *member.state.cluster_version.write() = Some("3.7.0".to_owned());
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
@@ -228,8 +195,7 @@ async fn calls_without_a_leader() {
     member.state.leader.store(0, std::sync::atomic::Ordering::Relaxed);
     let reply = client.call_with(RANGE, &[("hasleader", "true")], frame(&get())).await;
     assert_eq!(reply.error(), "14 etcdserver: no leader");
-    let response: pb::StatusResponse =
-        client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.ok();
+    let response = client.status().await;
     assert_eq!(response.errors, ["etcdserver: no leader"]);
 }
 
@@ -238,7 +204,7 @@ async fn calls_without_a_leader() {
 async fn headers_may_be_long() {
     let (_member, client) = Member::start_with_client().await;
     let long = "x".repeat(1 << 20);
-    let response = client.call_with(PUT, &[("token", &long)], frame(&put_bytes(1))).await;
+    let response = client.call_as(&long, PUT, &put_bytes(1)).await;
     assert_eq!(response.code, 0);
     let names: Vec<String> = (0..10_000).map(|number| format!("x-{number}")).collect();
     let fields: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "value")).collect();

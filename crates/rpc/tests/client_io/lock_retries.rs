@@ -33,8 +33,7 @@ impl Setup {
         let member = Member::with_stopped_clock(Limits { disk_timeout, ..limits() });
         let client = Client::connect(member.address).await;
         for id in 1..=3 {
-            let grant = pb::LeaseGrantRequest { ttl: 3600, id };
-            assert_eq!(client.call("/etcdserverpb.Lease/LeaseGrant", &grant).await.code, 0);
+            client.grant(id, 3600).await;
         }
         Self { member, client, path }
     }
@@ -42,6 +41,13 @@ impl Setup {
     /// Requests the lock or campaigns. Both requests begin with the same fields.
     async fn join(&self, name: &'static str, lease: i64) -> Call {
         self.client.start(self.path, &[], frame(&LockRequest { name: name.into(), lease })).await
+    }
+
+    /// Joins `k` with lease 2, and returns when that has given its key this version.
+    async fn wait_behind_winner(&self, version: i64) -> Call {
+        let call = self.join("k", 2).await;
+        self.wait_for_version("k/2", version).await;
+        call
     }
 
     async fn win(&self, name: &'static str, lease: i64) {
@@ -84,14 +90,12 @@ async fn a_late_cleanup_spares_the_retry() {
         for retries_while_held in [false, true] {
             let setup = Setup::start(path).await;
             setup.win("k", 1).await;
-            let abandoned = setup.join("k", 2).await;
-            setup.wait_for_version("k/2", 1).await;
+            let abandoned = setup.wait_behind_winner(1).await;
             setup.member.mock.delay(0);
             abandoned.reset();
             let cleanup = setup.member.take_delayed().await;
             if retries_while_held {
-                let retry = setup.join("k", 2).await;
-                setup.wait_for_version("k/2", 2).await;
+                let retry = setup.wait_behind_winner(2).await;
                 setup.member.commit(cleanup);
                 setup.unlock("k/1").await;
                 assert_eq!(retry.result().await.error(), "0 ", "{path}");
@@ -110,10 +114,8 @@ async fn the_late_cleanup_of_a_retry_spares_the_first_call() {
     for path in [LOCK, CAMPAIGN] {
         let setup = Setup::start(path).await;
         setup.win("k", 1).await;
-        let first = setup.join("k", 2).await;
-        setup.wait_for_version("k/2", 1).await;
-        let retry = setup.join("k", 2).await;
-        setup.wait_for_version("k/2", 2).await;
+        let first = setup.wait_behind_winner(1).await;
+        let retry = setup.wait_behind_winner(2).await;
         setup.member.mock.delay(0);
         retry.reset();
         let cleanup = setup.member.take_delayed().await;
@@ -129,10 +131,8 @@ async fn a_key_whose_calls_are_all_abandoned_leaves_the_queue() {
     for path in [LOCK, CAMPAIGN] {
         let setup = Setup::start(path).await;
         setup.win("k", 1).await;
-        let first = setup.join("k", 2).await;
-        setup.wait_for_version("k/2", 1).await;
-        let retry = setup.join("k", 2).await;
-        setup.wait_for_version("k/2", 2).await;
+        let first = setup.wait_behind_winner(1).await;
+        let retry = setup.wait_behind_winner(2).await;
         first.reset();
         retry.reset();
         setup.wait_for_version("k/2", 0).await;
@@ -178,8 +178,7 @@ async fn a_call_that_is_abandoned_during_its_first_write_blocks_nobody() {
 async fn a_cleanup_that_fails_is_repeated() {
     let setup = Setup::start(LOCK).await;
     setup.win("k", 1).await;
-    let waiter = setup.join("k", 2).await;
-    setup.wait_for_version("k/2", 1).await;
+    let waiter = setup.wait_behind_winner(1).await;
     setup.member.mock.delay(0);
     waiter.reset();
     setup.member.take_delayed().await;
@@ -243,8 +242,7 @@ async fn a_name_has_none_of_the_contenders_of_longer_names() {
         assert_eq!(leader().await.error(), "2 election: no leader");
         setup.win("k", 1).await;
         setup.win("k/b", 3).await;
-        let waiter = setup.join("k", 2).await;
-        setup.wait_for_version("k/2", 1).await;
+        let waiter = setup.wait_behind_winner(1).await;
         let key = |response: LeaderResponse| response.kv.unwrap_or_default().key;
         assert_eq!(key(leader().await.ok()), "k/1");
         assert_eq!(key(observer.next().await.expect("a leader")), "k/1");
@@ -259,8 +257,7 @@ async fn only_the_leader_proclaims_and_its_key_keeps_its_lease() {
     let setup = Setup::start(CAMPAIGN).await;
     let won: CampaignResponse = setup.join("k", 1).await.result().await.ok();
     let leader = won.leader.expect("a leader");
-    let _waiter = setup.join("k", 2).await;
-    setup.wait_for_version("k/2", 1).await;
+    let _waiter = setup.wait_behind_winner(1).await;
     let proclaim = async |leader| {
         let request = ProclaimRequest { leader: Some(leader), value: "new".into() };
         setup.client.call("/v3electionpb.Election/Proclaim", &request).await.error()

@@ -5,19 +5,13 @@ use api::v3electionpb::{CampaignRequest, CampaignResponse, LeaderRequest, Leader
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use testkit::{eventually_async, kv};
 
-use crate::auth::{Users, member_with_signed_tokens};
-use crate::client::{Call, Client, RANGE, frame};
+use crate::auth::{Users, member_with_signed_tokens, password_change};
+use crate::client::{Call, Client, DELETE, GRANT, RANGE, frame};
 use crate::member::Member;
 
 const LOCK: &str = "/v3lockpb.Lock/Lock";
 const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
 const OBSERVE: &str = "/v3electionpb.Election/Observe";
-
-async fn lease(client: &Client, id: i64) {
-    let grant = pb::LeaseGrantRequest { ttl: 600, id };
-    let _: pb::LeaseGrantResponse =
-        client.call("/etcdserverpb.Lease/LeaseGrant", &grant).await.ok();
-}
 
 /// Waits until this many keys have the prefix.
 async fn queue(client: &Client, prefix: &str, len: i64) {
@@ -33,7 +27,7 @@ async fn queue(client: &Client, prefix: &str, len: i64) {
 async fn a_lock_passes_to_the_next_waiter_and_cancelled_waiters_leave_the_queue() {
     let (_member, client) = Member::start_with_client().await;
     for id in 1..=3 {
-        lease(&client, id).await;
+        client.grant(id, 600).await;
     }
     let request_for = |lease| LockRequest { name: "l".into(), lease };
     let held: LockResponse = client.call(LOCK, &request_for(1)).await.ok();
@@ -55,8 +49,8 @@ async fn a_lock_passes_to_the_next_waiter_and_cancelled_waiters_leave_the_queue(
 #[tokio::test]
 async fn leaders_are_observed_until_the_client_leaves() {
     let (_member, client) = Member::start_with_client().await;
-    lease(&client, 1).await;
-    lease(&client, 2).await;
+    client.grant(1, 600).await;
+    client.grant(2, 600).await;
     let name = || LeaderRequest { name: "e".into() };
     let mut observer = client.start(OBSERVE, &[], frame(&name())).await;
     let request_for = |lease, value: &str| CampaignRequest {
@@ -97,9 +91,7 @@ impl WaitQueue {
     async fn start(member: Member, path: &'static str) -> (Self, Call) {
         let users = Users::enabled(&member).await;
         for id in 1..=3 {
-            users
-                .root("/etcdserverpb.Lease/LeaseGrant", &pb::LeaseGrantRequest { ttl: 600, id })
-                .await;
+            users.root(GRANT, &pb::LeaseGrantRequest { ttl: 600, id }).await;
         }
         let queue = Self { member, users, path };
         assert_eq!(queue.join(&queue.users.root, 1).await.result().await.code, 0);
@@ -110,10 +102,8 @@ impl WaitQueue {
 
     /// Requests the lock or campaigns. Both requests begin with the same fields.
     async fn join(&self, token: &str, lease: i64) -> Call {
-        self.users
-            .client
-            .start(self.path, &[("token", token)], frame(&LockRequest { name: "k".into(), lease }))
-            .await
+        let request = frame(&LockRequest { name: "k".into(), lease });
+        self.users.client.start(self.path, &[("token", token)], request).await
     }
 
     async fn wait_for_watches(&self, count: usize) {
@@ -123,9 +113,8 @@ impl WaitQueue {
 
     async fn wait_for_keys(&self, count: i64) {
         let range = kv::range("k/", "k0");
-        let headers = [("token", self.users.root.as_str())];
         eventually_async(&format!("{count} keys below k/"), async || {
-            let found = self.users.client.call_with(RANGE, &headers, frame(&range)).await;
+            let found = self.users.client.call_as(&self.users.root, RANGE, &range).await;
             found.ok::<pb::RangeResponse>().count == count
         })
         .await;
@@ -137,20 +126,14 @@ impl WaitQueue {
 
     async fn delete(&self, key: &'static str) {
         let delete = kv::delete(key, "");
-        self.users.root("/etcdserverpb.KV/DeleteRange", &delete).await;
+        self.users.root(DELETE, &delete).await;
     }
 
     /// Has bob observe the election, up to its first leader.
     async fn observe(&self) -> Call {
-        let mut observer = self
-            .users
-            .client
-            .start(
-                OBSERVE,
-                &[("token", &self.users.bob)],
-                frame(&LeaderRequest { name: "k".into() }),
-            )
-            .await;
+        let request = frame(&LeaderRequest { name: "k".into() });
+        let headers = [("token", self.users.bob.as_str())];
+        let mut observer = self.users.client.start(OBSERVE, &headers, request).await;
         assert_eq!(next_leader(&mut observer).await, "k/1");
         self.wait_for_watches(2).await;
         observer
@@ -162,11 +145,7 @@ impl WaitQueue {
     }
 
     async fn change_password(&self) {
-        let change = pb::AuthUserChangePasswordRequest {
-            name: "bob".to_owned(),
-            password: "new".to_owned(),
-            ..Default::default()
-        };
+        let change = password_change("bob", "new");
         self.users.root("/etcdserverpb.Auth/UserChangePassword", &change).await;
     }
 }

@@ -16,11 +16,10 @@ use crate::member::{Member, NEVER, limits};
 /// A member that leads a cluster of this many started voters, and a client of it. All voters have
 /// been connected for long.
 async fn cluster_of(voters: u64) -> (Member, Client) {
-    let member = Member::start();
+    let (member, client) = Member::start_with_client().await;
     for id in 1..=voters {
         member.add(&voter(id, &format!("n{id}")), Some(60));
     }
-    let client = Client::connect(member.address).await;
     (member, client)
 }
 
@@ -137,13 +136,12 @@ fn ago(seconds: u64) -> Instant {
 
 #[tokio::test]
 async fn voters_must_be_connected_for_a_while() {
-    let member = Member::start();
+    let (member, client) = Member::start_with_client().await;
     member.add(&voter(1, "n1"), None);
     member.add(&voter(2, "n2"), Some(60));
     member.add(&voter(3, "n3"), None);
     // This connection stays new, however long the test takes.
     member.state.active_since.write().insert(3, Instant::now() + NEVER);
-    let client = Client::connect(member.address).await;
     assert_eq!(add(&client, &["http://a:1"], false).await.error(), UNHEALTHY);
     // A learner needs only a majority, but that must have been connected for as long.
     member.state.active_since.write().remove(&2);
@@ -179,10 +177,10 @@ async fn only_a_learner_is_added_while_one_of_three_voters_is_down() {
 
 #[tokio::test]
 async fn the_urls_of_a_change_that_waits_for_a_read_count_against_the_memory_limit() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..limits() });
+    let (member, client) =
+        Member::with_client(Limits { proposal_bytes_max: 40_000, ..limits() }).await;
     member.add(&voter(1, "n1"), None);
     member.add(&learner(2, "n2"), None);
-    let client = Client::connect(member.address).await;
     let many = add(&client, &["http://a:1"; 2000], true).await.error();
     assert!(many.contains("too many requests"), "{many}");
     let one = add(&client, &["http://a:1"], true).await.error();
@@ -197,9 +195,9 @@ async fn the_last_member_stays() {
 
 #[tokio::test]
 async fn without_the_checks_all_is_proposed() {
-    let member = Member::with_limits(Limits { strict_reconfig_check: false, ..limits() });
+    let (member, client) =
+        Member::with_client(Limits { strict_reconfig_check: false, ..limits() }).await;
     member.add(&voter(1, "n1"), None);
-    let client = Client::connect(member.address).await;
     assert_eq!(add(&client, &["http://a:1"], false).await.code, 0);
     assert_eq!(add(&client, &["http://a:2"], false).await.code, 0);
     assert_eq!(remove(&client, 1).await.code, 0);
@@ -294,10 +292,9 @@ async fn leadership_is_moved_to_a_voter() {
 
 #[tokio::test]
 async fn leadership_that_nobody_takes_stays() {
-    let member = Member::start();
+    let (member, client) = Member::start_with_client().await;
     member.add(&voter(1, "n1"), None);
     member.add(&voter(2, "n2"), None);
-    let client = Client::connect(member.address).await;
     let request = crate::client::frame(&pb::MoveLeaderRequest { target_id: 2 });
     let path = "/etcdserverpb.Maintenance/MoveLeader";
     let response = client.call_with(path, &[("grpc-timeout", "300m")], request).await;

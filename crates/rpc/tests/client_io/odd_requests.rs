@@ -5,17 +5,14 @@ use api::etcdserverpb as pb;
 use api::v3electionpb::{LeaderKey, LeaderRequest, ProclaimRequest};
 use testkit::kv;
 
-use crate::auth::{Users, member_with_signed_tokens};
-use crate::client::{RANGE, frame};
+use crate::auth::{Users, authenticate, member_with_signed_tokens};
+use crate::client::RANGE;
 use crate::member::{Member, limits};
-
-const GRANT_LEASE: &str = "/etcdserverpb.Lease/LeaseGrant";
 
 #[tokio::test]
 async fn a_proclamation_makes_nobody_a_leader() {
     let (_member, client) = Member::start_with_client().await;
-    let grant = pb::LeaseGrantRequest { ttl: 600, id: 1 };
-    let _: pb::LeaseGrantResponse = client.call(GRANT_LEASE, &grant).await.ok();
+    client.grant(1, 600).await;
     for rev in [-1, 0, 1, 2] {
         let leader = Some(LeaderKey { name: "e".into(), key: "e/1".into(), rev, lease: 1 });
         let request = ProclaimRequest { leader, value: "v".into() };
@@ -29,17 +26,15 @@ async fn a_proclamation_makes_nobody_a_leader() {
 
 #[tokio::test]
 async fn a_permission_of_an_unknown_type_replaces_no_other() {
-    let member = Member::start();
-    let Users { client, root, bob, .. } = Users::enabled(&member).await;
+    let (_member, Users { client, root, bob, .. }) = Users::start().await;
     for perm_type in [-1, 3] {
         let perm = Some(Permission { perm_type, key: "k".into(), range_end: "l".into() });
-        let grant = frame(&pb::AuthRoleGrantPermissionRequest { name: "keys".to_owned(), perm });
+        let grant = pb::AuthRoleGrantPermissionRequest { name: "keys".to_owned(), perm };
         let path = "/etcdserverpb.Auth/RoleGrantPermission";
-        let error = client.call_with(path, &[("token", root.as_str())], grant).await.error();
+        let error = client.call_as(&root, path, &grant).await.error();
         assert!(error.starts_with("3 etcdserver: unknown permission type"), "{error}");
     }
-    let get = frame(&kv::range("k", ""));
-    assert_eq!(client.call_with(RANGE, &[("token", bob.as_str())], get).await.error(), "0 ");
+    assert_eq!(client.call_as(&bob, RANGE, &kv::range("k", "")).await.error(), "0 ");
 }
 
 #[tokio::test]
@@ -51,12 +46,10 @@ async fn a_read_that_fails_by_itself_does_not_ask_for_a_new_token() {
     let issuer = Users::enabled(&ahead).await;
     let add = pb::AuthRoleAddRequest { name: "later".to_owned() };
     issuer.root("/etcdserverpb.Auth/RoleAdd", &add).await;
-    let login = pb::AuthenticateRequest { name: "bob".to_owned(), password: "bob".to_owned() };
-    let pb::AuthenticateResponse { token, .. } =
-        issuer.client.call("/etcdserverpb.Auth/Authenticate", &login).await.ok();
+    let token = authenticate(&issuer.client, "bob").await;
     let get = async |revision| {
-        let request = frame(&pb::RangeRequest { revision, ..kv::range("k", "") });
-        users.client.call_with(RANGE, &[("token", token.as_str())], request).await.error()
+        let request = pb::RangeRequest { revision, ..kv::range("k", "") };
+        users.client.call_as(&token, RANGE, &request).await.error()
     };
     assert_eq!(get(0).await, "3 etcdserver: revision of auth store is old");
     assert_eq!(get(99).await, "11 etcdserver: mvcc: required revision is a future revision");
@@ -68,8 +61,6 @@ async fn a_short_ttl_is_raised_in_the_entry_and_so_for_all_members() {
     let (_member, client) =
         Member::with_client(rpc::Limits { lease_ttl_min: 30, ..limits() }).await;
     for (ttl, expected) in [(-1, 30), (5, 30), (31, 31)] {
-        let grant = pb::LeaseGrantRequest { ttl, id: 0 };
-        let granted: pb::LeaseGrantResponse = client.call(GRANT_LEASE, &grant).await.ok();
-        assert_eq!(granted.ttl, expected, "{ttl}");
+        assert_eq!(client.grant(0, ttl).await.ttl, expected, "{ttl}");
     }
 }

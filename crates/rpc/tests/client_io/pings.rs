@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 
 use testkit::kv;
 
-use crate::client::{PREFACE, PUT, raw_call};
+use crate::client::{PREFACE, PUT, frames, raw_call};
 use crate::member::{Member, limits};
 
 const HEADERS: u8 = 1;
@@ -40,15 +40,8 @@ fn read(socket: &mut UnixStream, bytes: &mut Vec<u8>) {
 }
 
 /// The kind and the flags of each complete frame.
-fn kinds(mut bytes: &[u8]) -> Vec<(u8, u8)> {
-    let mut kinds = Vec::new();
-    while let Some((head, rest)) = bytes.split_at_checked(9) {
-        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-        let Some(rest) = rest.get(length..) else { break };
-        kinds.push((head[3], head[4]));
-        bytes = rest;
-    }
-    kinds
+fn kinds(bytes: &[u8]) -> Vec<(u8, u8)> {
+    frames(bytes).map(|frame| (frame.kind, frame.flags)).collect()
 }
 
 #[test]

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rpc::Limits;
 use testkit::kv;
 
-use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
+use crate::client::{Call, Client, DELETE, GRANT, PUT, RANGE, TXN, frame, serializable_get};
 use crate::deadlines::{settle, sum};
 use crate::member::{Member, NEVER, limits};
 
@@ -21,7 +21,7 @@ fn writes() -> [(&'static str, Bytes); 3] {
     let put = kv::put("k", "");
     let txn = kv::txn([RequestPut(put.clone())]);
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 0 };
-    [(PUT, frame(&put)), (TXN, frame(&txn)), ("/etcdserverpb.Lease/LeaseGrant", frame(&grant))]
+    [(PUT, frame(&put)), (TXN, frame(&txn)), (GRANT, frame(&grant))]
 }
 
 async fn full_member(disk_timeout: Duration) -> (Member, Client) {
@@ -41,7 +41,7 @@ async fn full_member(disk_timeout: Duration) -> (Member, Client) {
 async fn catch_up(client: &Client) {
     let delete = kv::delete("other", "");
     for _ in 0..2 {
-        assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
+        assert_eq!(client.call(DELETE, &delete).await.code, 0);
     }
 }
 
@@ -217,8 +217,7 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
     });
     let non_reading = Client::connect(member.address).await;
     let other = Client::connect(member.address).await;
-    let large = kv::put("k", vec![0; 1 << 20]);
-    assert_eq!(other.call(PUT, &large).await.code, 0);
+    other.put("k", vec![0; 1 << 20]).await;
     member.mock.set_prefix_quota("t/* keys=1");
     member.mock.pause();
 
@@ -228,8 +227,7 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
     let _prepared = non_reading.start(TXN, &[], frame(&nested)).await;
     assert_eq!(count_keys(&non_reading).await, 0);
     // This response leaves the connection no capacity for another.
-    let range = pb::RangeRequest { serializable: true, ..get() };
-    let mut unread = non_reading.start(RANGE, &[], frame(&range)).await;
+    let mut unread = non_reading.start(RANGE, &[], frame(&serializable_get())).await;
     unread.head().await;
 
     let held = other.start(PUT, &[], frame(&kv::put("t/a/2", ""))).await;

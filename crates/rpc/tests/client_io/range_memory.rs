@@ -5,7 +5,7 @@ use api::etcdserverpb as pb;
 use pb::request_op::Request;
 use testkit::kv;
 
-use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
+use crate::client::{Call, Client, DELETE, RANGE, TXN, frame, get};
 use crate::member::Member;
 
 const MEMORY_BYTES: usize = 4 << 20;
@@ -13,17 +13,11 @@ const MEMORY_BYTES: usize = 4 << 20;
 /// few pairs itself, and leaves many to a worker thread.
 const SHAPES: [(usize, usize); 2] = [(3, 1_000_000), (1000, 3000)];
 
-async fn put(client: &Client, key: String, bytes: usize) -> i64 {
-    let put = kv::put(key, vec![b'x'; bytes]);
-    let response: pb::PutResponse = client.call(PUT, &put).await.ok();
-    response.header.expect("a header").revision
-}
-
 async fn start((records, row_bytes): (usize, usize)) -> (Member, Client) {
     let member = Member::with_range_memory(MEMORY_BYTES);
     let client = Client::connect(member.address).await;
     for record in 0..records {
-        put(&client, format!("l{record}"), row_bytes).await;
+        client.put(format!("l{record}"), vec![b'x'; row_bytes]).await;
     }
     (member, client)
 }
@@ -38,7 +32,7 @@ async fn send_request(member: &Member) -> Call {
 }
 
 /// Starts to stream a range, and reads nothing.
-async fn open_stream(client: &Client, request: &pb::RangeRequest) -> Call {
+pub(crate) async fn open_stream(client: &Client, request: &pb::RangeRequest) -> Call {
     client.start("/etcdserverpb.KV/RangeStream", &[], frame(request)).await
 }
 
@@ -65,11 +59,11 @@ async fn chunks_are_bounded_when_large_pairs_follow_small_ones() {
 
     let (_member, client) = Member::start_with_client().await;
     for record in 0..70 {
-        put(&client, format!("l{record:02}"), 1).await;
+        client.put(format!("l{record:02}"), "x").await;
     }
     for record in 0..10 {
-        put(&client, format!("lk{record}{}", "k".repeat(300_000)), 1).await;
-        put(&client, format!("lv{record}"), 500_000).await;
+        client.put(format!("lk{record}{}", "k".repeat(300_000)), "x").await;
+        client.put(format!("lv{record}"), vec![b'x'; 500_000]).await;
     }
     for sort_target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
         for (keys_only, limit) in [(false, 0), (true, 0), (false, 88), (true, 78)] {
@@ -108,7 +102,7 @@ async fn a_stream_is_read_only_when_its_large_value_fits() {
     let waiting = open_stream(&client, &list()).await;
     let mut revision = 0;
     for _ in 0..50 {
-        revision = put(&client, "k".to_owned(), 1).await;
+        revision = client.put("k", "x").await;
     }
     holder.reset();
     let (streamed, _) = read_stream(waiting).await;
@@ -119,12 +113,12 @@ async fn a_stream_is_read_only_when_its_large_value_fits() {
 async fn twenty_streams_of_mixed_values_share_the_memory_while_puts_go_on() {
     let (_member, client) = start((70, 10)).await;
     for (record, bytes) in [1_000_000, 100, 300_000, 50_000, 1_000_000].into_iter().enumerate() {
-        put(&client, format!("lv{record}"), bytes).await;
+        client.put(format!("lv{record}"), vec![b'x'; bytes]).await;
     }
     let mut streams = tokio::task::JoinSet::new();
     for _ in 0..20 {
         streams.spawn(read_stream(open_stream(&client, &list()).await));
-        put(&client, "k".to_owned(), 1).await;
+        client.put("k", "x").await;
     }
     for (streamed, _) in streams.join_all().await {
         assert_eq!((streamed.kvs.len(), streamed.count), (75, 75));
@@ -140,7 +134,7 @@ async fn a_list_is_read_only_when_its_response_fits() {
         let mut second = send_request(&member).await;
         let mut revision = 0;
         for _ in 0..50 {
-            revision = put(&client, "k".to_owned(), 1).await;
+            revision = client.put("k", "x").await;
             assert_eq!(client.call(RANGE, &get()).await.code, 0);
         }
         let [first, second]: [pb::RangeResponse; 2] =
@@ -208,12 +202,11 @@ async fn a_request_whose_response_cannot_fit_is_rejected_before_it_is_proposed()
                 assert!(prost::Message::encoded_len(&served) > 3_000_000);
             }
         }
-        put(&client, "lz".to_owned(), 1_400_000).await;
+        client.put("lz", vec![b'x'; 1_400_000]).await;
         let delete = |end| pb::DeleteRangeRequest { prev_kv: true, ..kv::delete("l", end) };
-        let method = "/etcdserverpb.KV/DeleteRange";
-        let rejected = client.call(method, &delete("m")).await;
+        let rejected = client.call(DELETE, &delete("m")).await;
         assert_eq!(rejected.code, api::Code::ResourceExhausted as i32, "{}", rejected.message);
-        let deleted: pb::DeleteRangeResponse = client.call(method, &delete("lz")).await.ok();
+        let deleted: pb::DeleteRangeResponse = client.call(DELETE, &delete("lz")).await.ok();
         assert_eq!(deleted.prev_kvs.len(), shape.0);
     }
 }

@@ -9,8 +9,8 @@ use crate::member::{Member, limits};
 const V1: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 const V1_ALPHA: &str = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
 
-fn member() -> Member {
-    Member::with_limits(Limits { enable_reflection: true, ..limits() })
+async fn start() -> (Member, Client) {
+    Member::with_client(Limits { enable_reflection: true, ..limits() }).await
 }
 
 /// Sends a request, and returns the response as text, with names instead of file descriptors.
@@ -47,8 +47,7 @@ fn file_name(descriptor: &[u8]) -> &str {
 
 #[tokio::test]
 async fn the_server_describes_its_services() {
-    let member = member();
-    let client = Client::connect(member.address).await;
+    let (_member, client) = start().await;
     for path in [V1, V1_ALPHA] {
         let mut call = client.open(path, &[]).await;
         assert_eq!(
@@ -94,16 +93,14 @@ async fn the_server_describes_its_services() {
 
 #[tokio::test]
 async fn an_invalid_request_ends_the_call() {
-    let member = member();
-    let client = Client::connect(member.address).await;
+    let (_member, client) = start().await;
     let nothing = client.call(V1, &pb::ServerReflectionRequest::default()).await;
     assert_eq!(nothing.error(), "3 invalid MessageRequest: <nil>");
 }
 
 #[tokio::test]
 async fn a_stream_with_too_many_unread_responses_is_ended() {
-    let member = member();
-    let client = Client::connect(member.address).await;
+    let (member, client) = start().await;
     let mut call = client.open(V1, &[]).await;
     let query = MessageRequest::FileContainingSymbol("etcdserverpb.KV".to_owned());
     let request = pb::ServerReflectionRequest { host: String::new(), message_request: Some(query) };

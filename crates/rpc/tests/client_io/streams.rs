@@ -7,15 +7,11 @@ use pb::watch_request::RequestUnion;
 use sha2::{Digest, Sha256};
 use testkit::kv;
 
-use crate::client::{Call, Client, End, PUT, RANGE, WATCH, frame, get};
+use crate::client::{Call, Client, End, RANGE, WATCH, frame, get};
 use crate::member::{Member, NEVER, limits};
+use crate::range_memory::open_stream;
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
-
-async fn put(client: &Client, key: &str, value: &str) -> i64 {
-    let response: pb::PutResponse = client.call(PUT, &kv::put(key, value)).await.ok();
-    response.header.map_or(0, |header| header.revision)
-}
 
 fn create(key: &str, edit: impl FnOnce(&mut pb::WatchCreateRequest)) -> pb::WatchRequest {
     let mut create = pb::WatchCreateRequest { key: key.to_owned().into(), ..Default::default() };
@@ -84,10 +80,10 @@ async fn a_watch_receives_changes() {
     let mut watch = client.open(WATCH, &[]).await;
     watch.send(&create("a", |create| create.prev_kv = true));
     assert_eq!(next(&mut watch).await, "0@1 created");
-    put(&client, "a", "1").await;
+    client.put("a", "1").await;
     assert_eq!(next(&mut watch).await, "0@2 put a=1");
-    put(&client, "b", "1").await;
-    put(&client, "a", "2").await;
+    client.put("b", "1").await;
+    client.put("a", "2").await;
     assert_eq!(next(&mut watch).await, "0@4 put a=2 was 1");
     watch.send(&progress());
     assert_eq!(next(&mut watch).await, "-1@4");
@@ -99,8 +95,8 @@ async fn a_watch_receives_changes() {
 #[tokio::test]
 async fn one_progress_request_is_enough_for_a_watch_from_the_past() {
     let (_member, client) = Member::start_with_client().await;
-    put(&client, "a", "1").await;
-    put(&client, "b", "1").await;
+    client.put("a", "1").await;
+    client.put("b", "1").await;
     let mut watch = client.open(WATCH, &[]).await;
     watch.send(&create("a", |create| create.start_revision = 2));
     watch.send(&progress());
@@ -139,7 +135,7 @@ async fn a_watch_continues_after_a_half_close() {
     watch.send(&create("a", |_| ()));
     watch.half_close();
     assert_eq!(next(&mut watch).await, "0@1 created");
-    put(&client, "a", "1").await;
+    client.put("a", "1").await;
     assert_eq!(next(&mut watch).await, "0@2 put a=1");
 }
 
@@ -147,7 +143,7 @@ async fn a_watch_continues_after_a_half_close() {
 async fn a_watch_catches_up_and_is_notified_of_compactions() {
     let (_member, client) = Member::start_with_client().await;
     for value in ["1", "2", "3"] {
-        put(&client, "a", value).await;
+        client.put("a", value).await;
     }
     let mut watch = client.open(WATCH, &[]).await;
     watch.send(&create("a", |create| create.start_revision = 3));
@@ -166,7 +162,7 @@ async fn big_responses_are_fragmented_on_request() {
         Member::with_client(rpc::Limits { max_request_bytes: 1 << 20, ..limits() }).await;
     let value = "x".repeat(900 << 10);
     for key in ["a", "b", "c"] {
-        put(&client, key, &value).await;
+        client.put(key, &value).await;
     }
     let mut watch = client.open(WATCH, &[]).await;
     watch.send(&create("a", |create| {
@@ -192,7 +188,7 @@ async fn a_watch_that_is_not_read_does_not_fill_the_memory() {
     // store.
     let value = "x".repeat(100 << 10);
     for _ in 0..300 {
-        put(&reader, "a", &value).await;
+        reader.put("a", &value).await;
     }
     let mut seen = 0;
     let mut last = 1;
@@ -213,14 +209,13 @@ async fn what_waits_for_a_slow_client_comes_in_order_on_each_stream() {
     let writer = Client::connect(member.address).await;
     let mut watches = Vec::new();
     for _ in 0..20 {
-        let watch = watch_a(&client).await;
-        watches.push(watch);
+        watches.push(watch_a(&client).await);
     }
     // This is far more than the windows of the streams and the connection, and than the limits of
     // unsent data on them.
     let value = "x".repeat(200 << 10);
     for _ in 0..40 {
-        put(&writer, "a", &value).await;
+        writer.put("a", &value).await;
     }
     let mut readers = tokio::task::JoinSet::new();
     for mut watch in watches {
@@ -250,7 +245,7 @@ async fn streams_that_are_not_read_hold_up_no_other_of_their_connection() {
     let mut watch = watch_a(&client).await;
     let value = "x".repeat(1 << 20);
     for _ in 0..3 {
-        let revision = put(&writer, "a", &value).await;
+        let revision = writer.put("a", &value).await;
         let response: pb::WatchResponse = watch.next().await.expect("events");
         assert_eq!(response.header.map(|header| header.revision), Some(revision));
     }
@@ -266,7 +261,7 @@ async fn many_watches_on_one_stream() {
     for n in 0..20_000 {
         assert_eq!(next(&mut watch).await, format!("{n}@1 created"));
     }
-    put(&client, "a", "1").await;
+    client.put("a", "1").await;
     let mut ids: Vec<i64> = Vec::new();
     while ids.len() < 20_000 {
         ids.push(watch.next::<pb::WatchResponse>().await.expect("events").watch_id);
@@ -278,9 +273,7 @@ async fn many_watches_on_one_stream() {
 #[tokio::test]
 async fn leases_are_kept_alive() {
     let (_member, client) = Member::start_with_client().await;
-    let grant = pb::LeaseGrantRequest { id: 5, ttl: 60 };
-    let _: pb::LeaseGrantResponse =
-        client.call("/etcdserverpb.Lease/LeaseGrant", &grant).await.ok();
+    client.grant(5, 60).await;
     let mut keep_alives = client.open(KEEP_ALIVE, &[]).await;
     for (id, ttl) in [(5, 60), (6, 0), (5, 60)] {
         keep_alives.send(&pb::LeaseKeepAliveRequest { id });
@@ -335,7 +328,7 @@ async fn keep_alives_are_served_on_a_connection_without_capacity_for_calls() {
         ..limits()
     })
     .await;
-    put(&client, "k", &"v".repeat(1_000_000)).await;
+    client.put("k", &"v".repeat(1_000_000)).await;
     let mut unread = client.start(RANGE, &[], frame(&get())).await;
     unread.head().await;
     let mut keep_alives = client.open(KEEP_ALIVE, &[]).await;
@@ -354,16 +347,14 @@ async fn keep_alives_are_served_on_a_connection_without_capacity_for_calls() {
 async fn a_range_stream_equals_a_range() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..64 {
-        put(&client, &format!("k{n:02}"), "v").await;
+        client.put(format!("k{n:02}"), "v").await;
     }
     for (limit, range_end, count_only) in
         [(0, "z", false), (20, "z", false), (0, "", false), (0, "a", false), (0, "z", true)]
     {
         let request = pb::RangeRequest { limit, count_only, ..kv::range("k00", range_end) };
         let mut complete = pb::RangeResponse::default();
-        let mut stream = client.open("/etcdserverpb.KV/RangeStream", &[]).await;
-        stream.send(&request);
-        stream.half_close();
+        let mut stream = open_stream(&client, &request).await;
         let mut chunks = Vec::new();
         while let Ok(chunk) = stream.next::<pb::RangeStreamResponse>().await {
             let chunk = chunk.range_response.expect("a chunk");
@@ -392,15 +383,13 @@ async fn a_range_stream_equals_a_range() {
 async fn a_target_without_an_order_sorts_the_whole_range_stream() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..25 {
-        put(&client, &format!("k{n:02}"), &format!("{}", 99 - n)).await;
+        client.put(format!("k{n:02}"), &format!("{}", 99 - n)).await;
     }
     let sort_target = pb::range_request::SortTarget::Value as i32;
     let by_value = pb::RangeRequest { sort_target, ..kv::range("k", "l") };
     for (limit, keys_only) in [(0, false), (0, true), (8, false), (12, true)] {
         let request = pb::RangeRequest { limit, keys_only, ..by_value.clone() };
-        let mut stream = client.open("/etcdserverpb.KV/RangeStream", &[]).await;
-        stream.send(&request);
-        stream.half_close();
+        let mut stream = open_stream(&client, &request).await;
         let mut chunks = Vec::new();
         let mut count = 0;
         while let Ok(chunk) = stream.next::<pb::RangeStreamResponse>().await {
@@ -421,7 +410,7 @@ async fn a_snapshot_is_the_backend_and_its_hash() {
     let (_member, client) = Member::start_with_client().await;
     let value = "x".repeat(200 << 10);
     for n in 0..10 {
-        put(&client, &format!("k{n}"), &value).await;
+        client.put(format!("k{n}"), &value).await;
     }
     let mut snapshot = client.open("/etcdserverpb.Maintenance/Snapshot", &[]).await;
     snapshot.send(&pb::SnapshotRequest {});
@@ -503,7 +492,7 @@ async fn a_shutdown_ends_streams_and_lets_calls_finish() {
     member.mock.pause();
     let waiting = {
         let client = client.clone();
-        tokio::spawn(async move { put(&client, "a", "1").await })
+        tokio::spawn(async move { client.put("a", "1").await })
     };
     // The put was sent before the cancellation, so the response to the latter proves that the put
     // has arrived.

@@ -4,9 +4,11 @@ use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
 use pb::request_op::Request;
 use pb::response_op::Response;
+use prost::Message as _;
 use testkit::kv::{self, put};
 
-use crate::client::{PUT, RANGE, TXN};
+use crate::access::frame_of;
+use crate::client::{DELETE, GRANT, PUT, RANGE, TXN};
 use crate::member::Member;
 
 fn get(key: &str) -> pb::RangeRequest {
@@ -41,8 +43,7 @@ async fn a_key_is_put_read_and_deleted() {
     assert_eq!(response.header.map(|header| header.revision), Some(3));
 
     let delete = pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
-    let response: pb::DeleteRangeResponse =
-        client.call("/etcdserverpb.KV/DeleteRange", &delete).await.ok();
+    let response: pb::DeleteRangeResponse = client.call(DELETE, &delete).await.ok();
     assert_eq!((response.deleted, show(&response.prev_kvs).as_str()), (1, "a=2@3"));
 
     let response: pb::RangeResponse = client.call(RANGE, &get("a")).await.ok();
@@ -53,7 +54,7 @@ async fn a_key_is_put_read_and_deleted() {
 #[tokio::test]
 async fn a_serializable_read_bypasses_consensus() {
     let (member, client) = Member::start_with_client().await;
-    let _: pb::PutResponse = client.call(PUT, &put("a", "1")).await.ok();
+    client.put("a", "1").await;
     let mut read = get("a");
     read.serializable = true;
     let response: pb::RangeResponse = client.call(RANGE, &read).await.ok();
@@ -65,7 +66,7 @@ async fn a_serializable_read_bypasses_consensus() {
 async fn ranges_show_limits_and_counts() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..5 {
-        let _: pb::PutResponse = client.call(PUT, &put(format!("k{n}"), "v")).await.ok();
+        client.put(format!("k{n}"), "v").await;
     }
     let mut range = get("k");
     range.range_end = "l".into();
@@ -84,9 +85,8 @@ async fn ranges_show_limits_and_counts() {
 async fn a_range_of_many_keys_is_read_elsewhere() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..95 {
-        let puts = (0..128).map(|m| op(Request::RequestPut(put(format!("k{n:02}{m:03}"), "v"))));
-        let txn = pb::TxnRequest { success: puts.collect(), ..Default::default() };
-        let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
+        let puts = (0..128).map(|m| Request::RequestPut(put(format!("k{n:02}{m:03}"), "v")));
+        let _: pb::TxnResponse = client.call(TXN, &kv::txn(puts)).await.ok();
     }
     let mut range = get("k");
     range.range_end = "l".into();
@@ -108,13 +108,9 @@ async fn a_range_of_many_keys_is_read_elsewhere() {
 async fn a_large_value_comes_back_whole() {
     let (_member, client) = Member::start_with_client().await;
     let value: String = "0123456789abcdef".repeat(64 << 10);
-    let _: pb::PutResponse = client.call(PUT, &put("big", &value)).await.ok();
+    client.put("big", &value).await;
     let response: pb::RangeResponse = client.call(RANGE, &get("big")).await.ok();
     assert_eq!(response.kvs[0].value, value.as_bytes());
-}
-
-fn op(request: Request) -> pb::RequestOp {
-    pb::RequestOp { request: Some(request) }
 }
 
 #[tokio::test]
@@ -148,12 +144,12 @@ async fn a_transaction_has_a_response_for_each_operation() {
 async fn a_failed_transaction_without_else_has_the_current_revision() {
     let (_member, client) = Member::start_with_client().await;
     for key in ["updated", "deleted", "updated"] {
-        let _: pb::PutResponse = client.call(PUT, &put(key, "1")).await.ok();
+        client.put(key, "1").await;
     }
     let delete = |key: &str| Request::RequestDeleteRange(kv::delete(key, ""));
-    let txn = pb::TxnRequest { success: vec![op(delete("deleted"))], ..Default::default() };
+    let txn = kv::txn([delete("deleted")]);
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
-    let _: pb::PutResponse = client.call(PUT, &put("other", "1")).await.ok();
+    client.put("other", "1").await;
 
     for (key, outdated) in [("updated", 2), ("deleted", 3)] {
         for change in [Request::RequestPut(put(key, "2")), delete(key)] {
@@ -176,11 +172,11 @@ async fn a_failed_transaction_without_else_has_the_current_revision() {
 async fn a_transaction_that_reads_makes_no_proposal() {
     let (member, client) = Member::start_with_client().await;
     let mut read = get("a");
-    let mut txn = kv::txn([Request::RequestRange(read.clone())]);
+    let txn = kv::txn([Request::RequestRange(read.clone())]);
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
     assert_eq!(member.mock.request_counts(), (0, 1));
     read.serializable = true;
-    txn.success = vec![op(Request::RequestRange(read))];
+    let txn = kv::txn([Request::RequestRange(read)]);
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
     assert_eq!(member.mock.request_counts(), (0, 1));
     let _: pb::TxnResponse = client.call(TXN, &pb::TxnRequest::default()).await.ok();
@@ -191,7 +187,7 @@ async fn a_transaction_that_reads_makes_no_proposal() {
 async fn compaction_and_its_errors() {
     let (_member, client) = Member::start_with_client().await;
     for n in 0..3 {
-        let _: pb::PutResponse = client.call(PUT, &put("a", n.to_string())).await.ok();
+        client.put("a", n.to_string()).await;
     }
     let compact = |revision| pb::CompactionRequest { revision, physical: true };
     let response: pb::CompactionResponse =
@@ -211,14 +207,13 @@ async fn compaction_and_its_errors() {
 async fn leases() {
     let (member, client) = Member::start_with_client().await;
     let grant = |id, ttl| pb::LeaseGrantRequest { id, ttl };
-    let response: pb::LeaseGrantResponse =
-        client.call("/etcdserverpb.Lease/LeaseGrant", &grant(0, 100)).await.ok();
+    let response = client.grant(0, 100).await;
     assert!(response.id > 0 && response.ttl == 100, "{response:?}");
     let id = response.id;
-    let duplicate = client.call("/etcdserverpb.Lease/LeaseGrant", &grant(id, 100)).await;
+    let duplicate = client.call(GRANT, &grant(id, 100)).await;
     assert_eq!(duplicate.error(), "9 etcdserver: lease already exists");
     let (proposals, _) = member.mock.request_counts();
-    let long = client.call("/etcdserverpb.Lease/LeaseGrant", &grant(5, 9_000_000_001)).await;
+    let long = client.call(GRANT, &grant(5, 9_000_000_001)).await;
     assert_eq!(long.error(), "11 etcdserver: too large lease TTL");
     assert_eq!(member.mock.request_counts().0, proposals + 1, "etcd proposes it all the same");
 
@@ -263,8 +258,7 @@ async fn members_status_and_hashes() {
     }
     assert_eq!(member.mock.request_counts(), (0, 1));
 
-    let response: pb::StatusResponse =
-        client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default()).await.ok();
+    let response = client.status().await;
     assert_eq!((response.version.as_str(), response.leader), ("3.7.5", 1));
     assert!(response.errors.is_empty() && response.downgrade_info.is_some());
 
@@ -295,7 +289,7 @@ async fn alarms() {
     assert_eq!(rejected.error(), "8 etcdserver: mvcc: database space exceeded");
     let response: pb::AlarmResponse = client.call(path, &alarm(2)).await.ok();
     assert_eq!(response.alarms.len(), 1);
-    let _: pb::PutResponse = client.call(PUT, &put("a", "1")).await.ok();
+    client.put("a", "1").await;
     let unknown = client.call(path, &alarm(7)).await;
     assert_eq!(unknown.error(), "2 etcdserver: unknown method");
 }
@@ -303,59 +297,41 @@ async fn alarms() {
 #[tokio::test]
 async fn invalid_requests_are_not_forwarded() {
     let (member, client) = Member::start_with_client().await;
-    let error = async |path: &str, message: &dyn Fn() -> Vec<u8>| {
-        let mut body = vec![0];
-        let message = message();
-        body.extend_from_slice(&u32::try_from(message.len()).expect("small").to_be_bytes());
-        body.extend_from_slice(&message);
-        client.call_with(path, &[], body.into()).await.error()
-    };
-    use prost::Message as _;
-    let range = |edit: &dyn Fn(&mut pb::RangeRequest)| {
-        let mut range = get("a");
-        edit(&mut range);
-        range.encode_to_vec()
+    let error = async |path: &str, message: &[u8]| {
+        client.call_with(path, &[], frame_of(message)).await.error()
     };
     let empty = "3 etcdserver: key is not provided";
-    assert_eq!(error(RANGE, &|| Vec::new()).await, empty);
-    assert_eq!(error(PUT, &|| Vec::new()).await, empty);
-    assert_eq!(error("/etcdserverpb.KV/DeleteRange", &|| Vec::new()).await, empty);
+    assert_eq!(error(RANGE, &[]).await, empty);
+    assert_eq!(error(PUT, &[]).await, empty);
+    assert_eq!(error(DELETE, &[]).await, empty);
     let sort = "3 etcdserver: invalid sort option";
-    for edit in [
-        &(|range: &mut pb::RangeRequest| range.sort_order = 9) as &dyn Fn(&mut _),
-        &|range: &mut pb::RangeRequest| range.sort_target = -1,
+    for range in [
+        pb::RangeRequest { sort_order: 9, ..get("a") },
+        pb::RangeRequest { sort_target: -1, ..get("a") },
     ] {
-        assert_eq!(error(RANGE, &|| range(edit)).await, sort);
+        assert_eq!(error(RANGE, &range.encode_to_vec()).await, sort);
     }
-    let mut ignoring = put("a", "1");
-    ignoring.ignore_value = true;
-    assert_eq!(error(PUT, &|| ignoring.encode_to_vec()).await, "3 etcdserver: value is provided");
-    let mut ignoring = put("a", "1");
-    ignoring.ignore_lease = true;
-    ignoring.lease = 1;
-    assert_eq!(error(PUT, &|| ignoring.encode_to_vec()).await, "3 etcdserver: lease is provided");
-    let wide = pb::TxnRequest {
-        success: vec![op(Request::RequestRange(get("a"))); 129],
-        ..Default::default()
-    };
+    let ignoring = pb::PutRequest { ignore_value: true, ..put("a", "1") };
+    assert_eq!(error(PUT, &ignoring.encode_to_vec()).await, "3 etcdserver: value is provided");
+    let ignoring = pb::PutRequest { ignore_lease: true, lease: 1, ..put("a", "1") };
+    assert_eq!(error(PUT, &ignoring.encode_to_vec()).await, "3 etcdserver: lease is provided");
+    let wide = kv::txn(vec![Request::RequestRange(get("a")); 129]);
     assert_eq!(
-        error(TXN, &|| wide.encode_to_vec()).await,
+        error(TXN, &wide.encode_to_vec()).await,
         "3 etcdserver: too many operations in txn request"
     );
-    let deep = (0..1000).fold(pb::TxnRequest::default(), |inner, _| pb::TxnRequest {
-        success: vec![op(Request::RequestTxn(inner))],
-        ..Default::default()
-    });
+    let deep =
+        (0..1000).fold(pb::TxnRequest::default(), |inner, _| kv::txn([Request::RequestTxn(inner)]));
     assert_eq!(
-        error(TXN, &|| deep.encode_to_vec()).await,
+        error(TXN, &deep.encode_to_vec()).await,
         "3 etcdserver: too many operations in txn request"
     );
     assert_eq!(
-        error(PUT, &|| vec![0xff; 3]).await,
+        error(PUT, &[0xff; 3]).await,
         "13 grpc: error unmarshalling request: proto: cannot parse invalid wire-format data"
     );
     assert_eq!(
-        error("/etcdserverpb.Lease/LeaseRevoke", &|| vec![0xff; 3]).await,
+        error("/etcdserverpb.Lease/LeaseRevoke", &[0xff; 3]).await,
         "13 grpc: error unmarshalling request: proto: cannot parse invalid wire-format data"
     );
     assert_eq!(member.mock.request_counts(), (0, 0));
@@ -368,7 +344,6 @@ async fn no_more_is_applied_than_committed() {
     member.state.committed.store(6, Ordering::Relaxed);
     // The thread that applies entries has published its progress first.
     member.state.applied.store(7, Ordering::Relaxed);
-    let status: pb::StatusResponse =
-        client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default()).await.ok();
+    let status = client.status().await;
     assert_eq!((status.raft_index, status.raft_applied_index), (7, 7));
 }

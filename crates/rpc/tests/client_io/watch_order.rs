@@ -7,7 +7,6 @@ use testkit::eventually_async;
 
 use crate::auth::{Users, authenticate};
 use crate::client::{Call, WATCH};
-use crate::member::Member;
 
 fn create(key: &'static str, watch_id: i64) -> RequestUnion {
     let key = key.into();
@@ -37,8 +36,7 @@ async fn expect(stream: &mut Call, expected: &[&str]) {
 #[tokio::test]
 async fn responses_have_the_order_of_their_requests() {
     for is_token_unknown in [false, true] {
-        let member = Member::start();
-        let users = Users::enabled(&member).await;
+        let (member, users) = Users::start().await;
         if is_token_unknown {
             member.mock.lag();
         }
@@ -56,8 +54,7 @@ async fn responses_have_the_order_of_their_requests() {
 
 #[tokio::test]
 async fn a_watcher_with_a_known_token_needs_no_quorum() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     let mut stream = users.client.open(WATCH, &[("token", &users.bob)]).await;
     member.mock.pause();
     send(&mut stream, [create("k", 7)]);
@@ -66,8 +63,7 @@ async fn a_watcher_with_a_known_token_needs_no_quorum() {
 
 #[tokio::test]
 async fn a_creation_outlasts_failed_reads() {
-    let member = Member::start();
-    let users = Users::enabled(&member).await;
+    let (member, users) = Users::start().await;
     // Without a quorum, the member cannot tell this token from one that it does not know yet.
     let mut forged = users.client.open(WATCH, &[("token", "abcdefghijklmnop.999999")]).await;
     let reads = member.mock.request_counts().1;
