@@ -7,9 +7,11 @@ use client::concurrency::{
 use client::{Client, Error, Put};
 use testkit::etcd::embedded::Endpoints as _;
 use testkit::in_time;
+use tokio::task::JoinSet;
 
 use crate::support::{
     FaultProxy, LONG_TTL, count, run, session, single_member, wait_for_keys, with_member,
+    with_proxy,
 };
 
 async fn value(client: &Client, key: &str) -> String {
@@ -25,10 +27,10 @@ fn number(value: Option<Bytes>) -> i64 {
 fn a_lock_has_one_holder_at_a_time() {
     with_member(async |client| {
         const TASKS: usize = 8;
-        let mut tasks = Vec::new();
+        let mut tasks = JoinSet::new();
         for _ in 0..TASKS {
             let client = client.clone();
-            tasks.push(tokio::spawn(async move {
+            tasks.spawn(async move {
                 let session = session(&client).await;
                 let mut mutex = Mutex::new(&session, "lock");
                 for _ in 0..3 {
@@ -42,11 +44,9 @@ fn a_lock_has_one_holder_at_a_time() {
                     mutex.unlock().await.expect("unlock");
                 }
                 session.close().await.expect("close");
-            }));
+            });
         }
-        for task in tasks {
-            task.await.expect("a task");
-        }
+        tasks.join_all().await;
         assert_eq!(value(&client, "n").await, (3 * TASKS).to_string());
         assert_eq!(count(&client, "lock/").await, 0);
     });
@@ -93,9 +93,7 @@ fn a_lock_is_tried_given_up_and_lost() {
 
 #[test]
 fn a_waiter_is_notified_when_its_session_ends() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, direct| {
         let first = session(&direct).await;
         Mutex::new(&first, "lock").lock().await.expect("lock");
         let second = client.session().ttl(LONG_TTL).await.expect("a session");
@@ -169,10 +167,10 @@ fn stm_transactions_preserve_sums() {
             for key in ["a", "b", "c"] {
                 client.put(key, "100").await.expect("put");
             }
-            let mut tasks = Vec::new();
+            let mut tasks = JoinSet::new();
             for (from, to) in [("a", "b"), ("b", "c"), ("c", "a"), ("a", "c")] {
                 let stm = Stm::new(&client).isolation(isolation).prefetch(["b"]);
-                tasks.push(tokio::spawn(async move {
+                tasks.spawn(async move {
                     for _ in 0..4 {
                         let transfer = stm.clone().run(|txn| async move {
                             let source = number(txn.get(from).await?);
@@ -183,11 +181,9 @@ fn stm_transactions_preserve_sums() {
                         });
                         transfer.await.expect("a transfer");
                     }
-                }));
+                });
             }
-            for task in tasks {
-                task.await.expect("a task");
-            }
+            tasks.join_all().await;
             let mut values = Vec::new();
             for key in ["a", "b", "c"] {
                 values.push(value(&client, key).await);
@@ -308,10 +304,10 @@ fn barriers_block_until_released() {
 fn a_double_barrier_is_entered_and_left_together() {
     with_member(async |client| {
         const COUNT: usize = 3;
-        let mut tasks = Vec::new();
+        let mut tasks = JoinSet::new();
         for _ in 0..COUNT {
             let client = client.clone();
-            tasks.push(tokio::spawn(async move {
+            tasks.spawn(async move {
                 let session = session(&client).await;
                 let mut barrier = DoubleBarrier::new(&session, "barrier", COUNT);
                 barrier.enter().await.expect("enter");
@@ -320,11 +316,9 @@ fn a_double_barrier_is_entered_and_left_together() {
                 client.put(format!("left/{}", session.lease()), "").await.expect("put");
                 barrier.leave().await.expect("leave");
                 assert_eq!(count(&client, "left/").await, COUNT as i64);
-            }));
+            });
         }
-        for task in tasks {
-            task.await.expect("a task");
-        }
+        tasks.join_all().await;
         let session = session(&client).await;
         let mut full = DoubleBarrier::new(&session, "full", 0);
         assert!(matches!(full.enter().await, Err(Error::TooManyClients)));
@@ -406,9 +400,7 @@ fn readers_share_and_writers_do_not() {
 
 #[test]
 fn sessions_end_with_their_leases() {
-    run(async {
-        let (cluster, _) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, _| {
         let lease = client.lease_grant(60).await.expect("grant").id;
         let holder = client.session().lease(lease).await.expect("a session");
         assert_eq!(holder.lease(), lease);

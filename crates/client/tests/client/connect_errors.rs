@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::listener::Listener;
-use crate::support::{FaultProxy, SHORT_TIMEOUT, connect_fast, run, single_member};
+use crate::support::{SHORT_TIMEOUT, connect_fast, run, with_proxy};
 
 /// Reads until a request fails because of a connection error. Returns that error and the request's
 /// error message.
@@ -25,7 +25,7 @@ async fn failure(config: Config) -> (ConnectError, String) {
 }
 
 /// Sends the greeting, and keeps the connection open. Closes it if the greeting is `None`.
-async fn greet(mut socket: TcpStream, greeting: Arc<Option<&'static [u8]>>) {
+pub(crate) async fn greet(mut socket: TcpStream, greeting: Arc<Option<&'static [u8]>>) {
     let Some(greeting) = *greeting else { return };
     let _ = socket.write_all(greeting).await;
     let _ = socket.read_to_end(&mut Vec::new()).await;
@@ -88,9 +88,7 @@ fn an_attempt_to_connect_ends_at_its_timeout() {
 
 #[test]
 fn the_last_failure_belongs_to_the_last_call_that_timed_out() {
-    run(async {
-        let (cluster, _) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, _| {
         client.get("k").await.expect("get");
         let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
         let closed = Port::reserve();

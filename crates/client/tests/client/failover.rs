@@ -1,5 +1,6 @@
 //! What the client does when members and connections fail.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, Code, Config};
@@ -10,9 +11,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use crate::connect_errors::greet;
+use crate::listener::Listener;
 use crate::support::{
     FaultProxy, SHORT_TIMEOUT, advance_clock, config_for, connect_fast, connect_to, run,
-    single_member, start, start_with, start_with_fast_elections, timeout_with_reason,
+    single_member, start, start_with, start_with_fast_elections, timeout_with_reason, with_proxy,
 };
 
 #[test]
@@ -84,9 +87,7 @@ fn calls_wait_for_a_member_and_say_why() {
 
 #[test]
 fn a_write_that_may_have_happened_is_not_repeated() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, direct| {
         client.put("other", "").await.expect("put");
         let mut watcher = direct.watch("k").await.expect("a watcher");
         proxy.drop_responses(true);
@@ -112,9 +113,7 @@ fn a_write_that_may_have_happened_is_not_repeated() {
 
 #[test]
 fn an_unsent_write_is_retried() {
-    run(async {
-        let (cluster, _) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, _| {
         for round in 1..=5 {
             // The connection is closed, but the client may not have noticed yet.
             proxy.cut();
@@ -294,25 +293,15 @@ fn a_non_grpc_server_is_reported() {
             (b"SSH-2.0-x\r\n", "the server does not speak HTTP/2"),
         ];
         for (reply, expected) in replies {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let address = listener.local_addr().expect("an address").to_string();
-            let server = tokio::spawn(async move {
-                loop {
-                    let (mut socket, _) = listener.accept().await.expect("a connection");
-                    socket.write_all(reply).await.expect("a reply");
-                    // If the socket were closed with unread data, a reset would be sent, and might
-                    // overtake the reply.
-                    let _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
-                }
-            });
-            let client = connect_fast(Config::new([address.clone()])).await;
+            let server = Listener::start(&Arc::new(Some(reply)), greet).await;
+            let address = server.endpoint.trim_start_matches("http://");
+            let client = connect_fast(Config::new([address])).await;
             match timeout_with_reason(&client).await {
                 client::Error::DeadlineExceeded { connection: Some(reason) } => {
                     assert_eq!(reason, format!("{address}: {expected}"));
                 }
                 other => panic!("{other:?}"),
             }
-            server.abort();
         }
     });
 }

@@ -3,7 +3,7 @@
 use client::EtcdError;
 use testkit::in_time;
 
-use crate::support::{FaultProxy, LONG_TTL, run, single_member, with_member};
+use crate::support::{LONG_TTL, with_member, with_proxy};
 
 #[test]
 fn leases_are_granted_and_revoked() {
@@ -30,9 +30,7 @@ fn leases_are_granted_and_revoked() {
 
 #[test]
 fn a_lease_is_renewed_until_its_keep_alive_is_dropped() {
-    run(async {
-        let (cluster, _) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, _| {
         let lease = client.lease_grant(LONG_TTL).await.expect("grant").id;
         assert_eq!(client.lease_keep_alive_once(lease).await.expect("a renewal").ttl, LONG_TTL);
         let mut first = client.lease_keep_alive(lease);

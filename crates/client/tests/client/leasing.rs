@@ -12,7 +12,7 @@ use client::{
 use futures_util::FutureExt as _;
 use testkit::eventually_async;
 
-use crate::support::{FaultProxy, count, run, single_member, wait_for_keys, with_member};
+use crate::support::{count, wait_for_keys, with_member, with_proxy};
 
 const PREFIX: &str = "leases/";
 
@@ -213,9 +213,7 @@ fn a_session_that_ends_takes_its_values_along() {
 
 #[test]
 fn a_write_waits_for_a_holder_that_has_missed_the_request_through_a_compaction() {
-    run(async {
-        let (cluster, client) = single_member().await;
-        let (proxy, distant) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, distant, client| {
         let holder = Leasing::new(&distant, PREFIX);
         let writer = Leasing::new(&client, PREFIX);
         client.put("k", "old").await.expect("put");

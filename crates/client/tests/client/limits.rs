@@ -13,7 +13,7 @@ use testkit::{Port, eventually_async};
 use crate::support::{
     FaultProxy, SHORT_TIMEOUT, advance_clock, connect_fast, connect_to, run, session,
     single_member, start_with, start_with_fast_elections, timeout_with_reason, wait_for_keys,
-    with_member,
+    with_member, with_proxy,
 };
 
 #[test]
@@ -42,9 +42,7 @@ fn every_call_respects_its_timeout() {
 
 #[test]
 fn a_write_without_a_response_may_have_happened() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, direct| {
         client.get("k").await.expect("get");
         proxy.drop_responses(true);
         let timeout = Duration::from_secs(3600);

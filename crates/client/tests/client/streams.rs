@@ -13,7 +13,7 @@ use client::{
 use futures_util::{Stream, StreamExt, TryStreamExt as _, stream};
 use testkit::eventually_async;
 
-use crate::support::{FaultProxy, run, session, single_member, with_member};
+use crate::support::{run, session, single_member, with_member, with_proxy};
 
 const _: () = {
     const fn is_stream<S: Stream + Send + Sync + Unpin>() {}
@@ -39,9 +39,7 @@ async fn assert_pending(stream: &mut (impl Stream + Unpin)) {
 
 #[test]
 fn merged_watchers_get_each_event_once_across_reconnects() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, direct| {
         let one = client.with_namespace("one/").watch("k").await.expect("a watcher");
         let two = client.with_namespace("two/").watch("k").await.expect("a watcher");
         let mut both = stream::select(one, two);
@@ -78,9 +76,7 @@ fn watches_and_keep_alives_end_after_their_error() {
 
 #[test]
 fn an_observer_without_a_session_follows_the_leaders_across_reconnects() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, direct| {
         let mut leaders = Observer::new(&client, "job").map_ok(|kv| kv.value);
         for name in ["ann", "bob"] {
             assert_pending(&mut leaders).await;
@@ -122,9 +118,7 @@ fn a_stream_that_is_not_polled_does_not_block_authentication() {
 
 #[test]
 fn endpoints_are_read_again_after_a_compaction() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+    with_proxy(async |proxy, client, direct| {
         let manager = Manager::new(&direct, "svc").expect("a name");
         manager.add_endpoint("svc/1", Endpoint::new("a:1"), 0).await.expect("add");
         let mut updates =

@@ -79,6 +79,15 @@ pub(crate) fn with_member(test: impl AsyncFnOnce(Client)) {
     });
 }
 
+/// Runs a test with a proxy to a single member, a client that uses it, and one that does not.
+pub(crate) fn with_proxy(test: impl AsyncFnOnce(FaultProxy, Client, Client)) {
+    run(async {
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+        test(proxy, client, direct).await;
+    });
+}
+
 /// Moves the clock of timeouts forward for the test's clients. Members and leases have clocks of
 /// their own.
 pub(crate) async fn advance_clock(time: Duration) {

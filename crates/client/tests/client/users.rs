@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::{Client, Code, Config, EtcdError};
 use testkit::eventually_async;
+use tokio::task::JoinSet;
 
 use crate::mock_auth_server::MockAuthServer;
 use crate::support::{advance_clock, patient_config, run, with_fast_reconnect};
@@ -16,15 +17,11 @@ fn config(auth_server: &MockAuthServer) -> Config {
 
 /// Makes many calls at once, and returns their results.
 async fn many(client: &Client, count: usize) -> Vec<client::Result<()>> {
-    let calls = (0..count).map(|_| {
+    let put = |_| {
         let put = client.put("k", "v").into_future();
-        tokio::spawn(async move { put.await.map(drop) })
-    });
-    let mut results = Vec::new();
-    for call in calls.collect::<Vec<_>>() {
-        results.push(call.await.expect("a task"));
-    }
-    results
+        async move { put.await.map(drop) }
+    };
+    (0..count).map(put).collect::<JoinSet<_>>().join_all().await
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use client::{Client, Error, EtcdError, EventType, Watcher};
 use testkit::in_time;
 
-use crate::support::{FaultProxy, run, single_member, with_member};
+use crate::support::{FaultProxy, with_member, with_proxy};
 
 /// Returns the next events, as text.
 async fn events(watcher: &mut Watcher) -> String {
@@ -69,10 +69,8 @@ async fn put_and_cut(direct: &Client, proxy: &FaultProxy, count: usize) {
 
 #[test]
 fn nothing_is_lost_or_repeated_when_connections_break() {
-    run(async {
+    with_proxy(async |proxy, client, direct| {
         const PUTS: usize = 400;
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let mut watchers = Vec::new();
         for _ in 0..3 {
             watchers.push(client.watch("k").prefix().fragment().await.expect("a watcher"));

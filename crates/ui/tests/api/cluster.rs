@@ -88,10 +88,7 @@ fn leases_are_paged() {
         );
         let lease = ui_server.call("lease", json!({ "id": first["leases"][0]["id"] })).await;
         assert_eq!(field_of_each(&lease["keys"], "text"), json!(["held"]));
-        assert_eq!(
-            ui_server.call("lease", json!({ "id": "c" })).await["error"]["code"],
-            "not_found"
-        );
+        assert_eq!(ui_server.error_code("lease", json!({ "id": "c" })).await, "not_found");
     });
 }
 
@@ -150,7 +147,7 @@ fn a_restricted_user_sees_what_the_roles_allow() {
         assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");
         for route in ["list", "export", "count", "usage"] {
             assert_eq!(
-                ui_server.call(route, json!({ "prefix": b64("/secret/") })).await["error"]["code"],
+                ui_server.error_code(route, json!({ "prefix": b64("/secret/") })).await,
                 "denied"
             );
         }
@@ -189,9 +186,6 @@ fn a_restricted_user_sees_what_the_roles_allow() {
         );
 
         let anonymous = UiServer::start(&client, options()).await;
-        assert_eq!(
-            anonymous.call("list", json!({ "prefix": "" })).await["error"]["code"],
-            "denied"
-        );
+        assert_eq!(anonymous.error_code("list", json!({ "prefix": "" })).await, "denied");
     });
 }

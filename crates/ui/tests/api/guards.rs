@@ -63,11 +63,7 @@ fn nothing_is_written_without_the_write_flag() {
         for route in
             ["put", "delete", "restore", "apply", "revoke", "compact", "defragment", "disarm"]
         {
-            assert_eq!(
-                ui_server.call(route, request.clone()).await["error"]["code"],
-                "read_only",
-                "{route}"
-            );
+            assert_eq!(ui_server.error_code(route, request.clone()).await, "read_only", "{route}");
         }
         assert_eq!(revision(&client).await, 2);
     });
@@ -102,6 +98,6 @@ fn bad_and_excessive_requests_are_rejected() {
         for _ in 0..32 {
             streams.push(ui_server.open("events", json!({})).await);
         }
-        assert_eq!(ui_server.call("events", json!({})).await["error"]["code"], "busy");
+        assert_eq!(ui_server.error_code("events", json!({})).await, "busy");
     });
 }

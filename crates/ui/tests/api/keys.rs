@@ -31,10 +31,10 @@ fn writes_check_the_revision_and_keep_the_lease() {
         let lease = client.lease_grant(600).await.expect("a lease").id;
         client.put("a", "first").lease(lease).await.expect("a put");
         let at = |expected_revision| json!({ "key": b64("a"), "value": b64("second"), "revision": 2, "mod_revision": expected_revision });
-        assert_eq!(ui_server.call("put", at(0)).await["error"]["code"], "conflict");
+        assert_eq!(ui_server.error_code("put", at(0)).await, "conflict");
         assert_eq!(ui_server.call("put", at(2)).await["revision"], 3);
         for route in ["put", "delete", "restore"] {
-            assert_eq!(ui_server.call(route, at(2)).await["error"]["code"], "conflict", "{route}");
+            assert_eq!(ui_server.error_code(route, at(2)).await, "conflict", "{route}");
         }
         assert_eq!(ui_server.call("restore", at(3)).await["revision"], 4);
         let value_response = ui_server.call("value", json!({ "key": b64("a") })).await;
@@ -43,7 +43,7 @@ fn writes_check_the_revision_and_keep_the_lease() {
             json!(["first", format!("{lease:016x}")])
         );
         assert_eq!(ui_server.call("delete", at(4)).await["revision"], 5);
-        assert_eq!(ui_server.call("put", at(4)).await["error"]["code"], "conflict");
+        assert_eq!(ui_server.error_code("put", at(4)).await, "conflict");
         assert_eq!(ui_server.call("restore", at(0)).await["revision"], 6);
     });
 }
@@ -84,7 +84,7 @@ fn history_is_exact_and_each_of_its_versions_can_be_read() {
             assert_eq!(end, if compacted == 0 { "created" } else { "compacted" });
         }
         let old = json!({ "key": b64("a"), "revision": changes[0].0 });
-        assert_eq!(ui_server.call("value", old).await["error"]["code"], "compacted");
+        assert_eq!(ui_server.error_code("value", old).await, "compacted");
     });
 }
 
@@ -127,7 +127,7 @@ fn events_follow_a_listing_without_a_gap() {
         );
 
         client.compact(4, false).await.expect("a compaction");
-        assert_eq!(ui_server.call("events", request).await["error"]["code"], "compacted");
+        assert_eq!(ui_server.error_code("events", request).await, "compacted");
     });
 }
 
@@ -147,7 +147,7 @@ fn the_search_finds_parts_of_names_in_order() {
         assert_eq!(find("", &["00299"]).await, ["/many/00299"]);
         assert!(find("/a/", &["/a/"]).await.is_empty());
         let long = json!({ "prefix": "", "parts": [b64([b'a'; 2000])] });
-        assert_eq!(ui_server.call("search", long).await["error"]["code"], "too_large");
+        assert_eq!(ui_server.error_code("search", long).await, "too_large");
     });
 }
 
@@ -172,9 +172,9 @@ fn a_secret_is_sent_only_on_request() {
 fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
     run_with_ui(async |ui_server, client| {
         let put = |ttl| json!({ "key": b64("a"), "value": "", "mod_revision": 0, "ttl": ttl });
-        assert_eq!(ui_server.call("put", put(0)).await["error"]["code"], "invalid");
+        assert_eq!(ui_server.error_code("put", put(0)).await, "invalid");
         assert_eq!(ui_server.call("put", put(600)).await["revision"], 2);
-        assert_eq!(ui_server.call("put", put(900)).await["error"]["code"], "conflict");
+        assert_eq!(ui_server.error_code("put", put(900)).await, "conflict");
         let leases = ui_server.call("leases", json!({})).await;
         assert_eq!(field_of_each(&leases["leases"], "granted_ttl"), json!([600]));
 
@@ -182,11 +182,11 @@ fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
         let unseen =
             json!({ "key": b64("b"), "value": "", "mod_revision": 0, "lease": lease["id"] });
         ui_server.call("put", unseen).await;
-        assert_eq!(ui_server.call("revoke", lease.clone()).await["error"]["code"], "conflict");
+        assert_eq!(ui_server.error_code("revoke", lease.clone()).await, "conflict");
         lease = ui_server.call("lease", lease).await;
         assert_eq!(ui_server.call("revoke", lease.clone()).await, json!({}));
         assert!(client.get("a").await.expect("a range").kvs.is_empty());
-        assert_eq!(ui_server.call("revoke", lease).await["error"]["code"], "not_found");
+        assert_eq!(ui_server.error_code("revoke", lease).await, "not_found");
     });
 }
 
@@ -222,7 +222,7 @@ fn the_search_finds_parts_of_values_and_returns_only_names() {
         let response = ui_server.call("search", secret).await.to_string();
         assert!(response.contains("/a/password") && !response.contains("opensesame"), "{response}");
         let long = json!({ "prefix": "", "value_parts": [b64([b'a'; 2000])] });
-        assert_eq!(ui_server.call("search", long).await["error"]["code"], "too_large");
+        assert_eq!(ui_server.error_code("search", long).await, "too_large");
     });
 }
 

@@ -125,6 +125,10 @@ impl UiServer {
         self.open(route, body).await.last().await
     }
 
+    pub(crate) async fn error_code(&self, route: &str, body: Value) -> Value {
+        self.call(route, body).await["error"]["code"].take()
+    }
+
     pub(crate) async fn preview(&self, operation: &str, source: &str, target: &str) -> Value {
         let request =
             json!({ "operation": operation, "source": b64(source), "target": b64(target) });

@@ -34,7 +34,7 @@ fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
         file_where("history_and_overhead", |bytes| bytes > 2 * MIB).await;
         let compaction = json!({ "revision": revision(&client).await });
         assert_eq!(ui_server.call("compact", compaction.clone()).await, json!({}));
-        assert_eq!(ui_server.call("compact", compaction).await["error"]["code"], "compacted");
+        assert_eq!(ui_server.error_code("compact", compaction).await, "compacted");
         let member =
             json!({ "member": ui_server.call("cluster", json!({})).await["members"][0]["id"] });
         assert_eq!(ui_server.call("defragment", member).await, json!({}));

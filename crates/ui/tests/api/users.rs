@@ -165,7 +165,7 @@ fn a_change_needs_both_flags_and_the_role_root() {
             let options = ui::Options { write, manage_users, ..managing(Some(user)) };
             let other = UiServer::start(&client, options).await;
             let request = json!({ "action": "grant_role", "user": "ann", "role": "root" });
-            assert_eq!(other.call("change-auth", request).await["error"]["code"], code);
+            assert_eq!(other.error_code("change-auth", request).await, code);
         }
         assert_eq!(ui_server.call("auth", json!({})).await, before);
     });
