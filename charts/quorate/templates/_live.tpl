@@ -12,12 +12,25 @@
 {{- end }}
 {{- end }}
 
+{{/*
+The key of the state in the ConfigMap -founded. If an uninstalled release has left that ConfigMap, an installation takes a new key, so
+that its pods can bootstrap a cluster. Upgrades keep the key.
+*/}}
+{{- define "quorate.foundedKey" -}}
+{{- $name := include "quorate.fullname" . -}}
+{{- $leftover := and .Release.IsInstall (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founded" $name)) -}}
+{{- $members := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) -}}
+{{- if and $leftover (not $members) }}state-{{ $leftover.metadata.uid }}
+{{- else }}{{ dig "data" "founded-key" "initial-cluster-state" $members }}
+{{- end }}
+{{- end }}
+
 {{/* Not empty if this release is known to have had a ready member. */}}
 {{- define "quorate.hasRun" -}}
 {{- $name := include "quorate.fullname" . -}}
 {{- $ready := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 -}}
 {{- $state := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) | dig "data" "initial-cluster-state" "" -}}
-{{- $founded := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founded" $name) -}}
+{{- $founded := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-founded" $name) | dig "data" (include "quorate.foundedKey" .) "" -}}
 {{- if or $ready (eq $state "existing") (and $state $founded) (include "quorate.isTakeover" .) }}true{{ end }}
 {{- end }}
 

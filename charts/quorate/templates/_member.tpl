@@ -44,7 +44,7 @@ spec:
             configMapKeyRef: {name: {{ $name }}-members, key: initial-cluster}
         - name: ETCD_INITIAL_CLUSTER_STATE
           valueFrom:
-            configMapKeyRef: {name: {{ $name }}-founded, key: initial-cluster-state, optional: true}
+            configMapKeyRef: {name: {{ $name }}-founded, key: {{ include "quorate.foundedKey" . }}, optional: true}
         {{- include "quorate.memberEnv" . | nindent 8 }}
       # This has the state until the cluster is known to be founded.
       envFrom:

@@ -1,17 +1,9 @@
 {{- /*
 Records during the installation what members.yaml records at each upgrade: that the cluster is bootstrapped, so that pods which have
 lost all volumes do not start empty. `helm template` omits this, because kubectl would apply the hooks before the first start.
+No second hook can delete the record, because Kustomize and Flux refuse two objects of one name. So it may outlast the release.
 */}}
 {{- if include "quorate.recordsBootstrap" . }}
-# Removes the record of an earlier release of this name, and at the end that of this one.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "quorate.metadata" (list . "etcd" "-founded") | nindent 2 }}
-  annotations:
-    helm.sh/hook: pre-install,post-delete
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
----
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -54,5 +46,5 @@ metadata:
     helm.sh/hook-weight: "1"
     helm.sh/hook-delete-policy: before-hook-creation
 data:
-  initial-cluster-state: existing
+  {{ include "quorate.foundedKey" . }}: existing
 {{- end }}

@@ -14,7 +14,8 @@ data:
   ETCD_INITIAL_CLUSTER_STATE: {{ $state }}
   # The next upgrade reads this key, in "quorate.hasRun".
   initial-cluster-state: {{ $state }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) }}
+  founded-key: {{ include "quorate.foundedKey" . }}
+{{- with and .Release.IsUpgrade (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .)) }}
 ---
 # Overrides the state above. It is a hook, so that a rollback to the first revision leaves it alone, and does not let empty pods
 # found a cluster again. It goes with the StatefulSet, or when an upgrade sets the state new.
@@ -29,5 +30,5 @@ metadata:
   ownerReferences:
     - {apiVersion: apps/v1, kind: StatefulSet, name: {{ .metadata.name }}, uid: {{ quote .metadata.uid }}}
 data:
-  initial-cluster-state: {{ $state }}
+  {{ include "quorate.foundedKey" $ }}: {{ $state }}
 {{- end }}

@@ -8,7 +8,7 @@ use harness::page::Page;
 use super::{NAME, define_resources, pod, upgrade};
 use crate::clients::ClientConfig;
 use crate::namespace::{IMAGE, Namespace};
-use crate::{Options, Result, ensure, expect_text, values};
+use crate::{Options, Result, ensure, expect_text, text, values};
 
 /// Lets the API server check the objects of its input. A warning fails, such as that of a pod
 /// beyond the standard "restricted".
@@ -76,8 +76,15 @@ fn start_as_subchart(ns: &Namespace, page: &Page) -> Result {
     let preview = format!("{install} --dry-run=server");
     expect_text(&ns.shell(&preview.replace("helm install", "helm upgrade"))?, plain)?;
     ns.shell("helm uninstall demo --timeout=10m")?;
-    ns.expect_failure("kubectl get configmap demo-etcd-founded")?;
-    expect_text(&ns.shell(&preview)?, plain)
+    let reinstallation = ns.shell(&preview)?;
+    expect_text(&reinstallation, plain)?;
+
+    ns.step("it ignores the earlier record of the bootstrap, and names its own only once");
+    let leftover = ns.get("configmap demo-etcd-founded")?;
+    let key = format!("key: state-{},", text(&leftover["metadata"]["uid"]));
+    expect_text(&reinstallation, &key)?;
+    let records = reinstallation.matches("\n  name: demo-etcd-founded\n").count();
+    ensure(records == 1, "Kustomize refuses two objects of one name")
 }
 
 /// One installation gives peer TLS, authentication and the record of the bootstrap, even if Helm
