@@ -7,7 +7,13 @@ metadata:
 spec:
   replicas: {{ $backup.replicas | default 1 }}
   # Only one node can mount a volume, and a pod with other recipients exits beside the old ones.
+  {{- $deployed := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-backup" (include "quorate.fullname" .)) }}
+  {{- if eq (dig "spec" "strategy" "type" "" $deployed) "RollingUpdate" }}
+  # Server-side apply cannot change this Deployment to Recreate, because it keeps the defaults of rollingUpdate.
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 100%}}
+  {{- else }}
   strategy: {type: Recreate}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "quorate.selector" (list . "backup") | nindent 6 }}

@@ -2,6 +2,15 @@
 {{- $auth := .Values.auth }}
 {{- if and (include "quorate.hasAuth" .) (not $auth.existingSecret) }}
 {{- $old := lookup "v1" "Secret" .Release.Namespace $name }}
+{{- /* The cluster has the password that is in the secret, and no value can change it there. */}}
+{{- $stored := dig "data" $auth.existingSecretKey "" $old }}
+{{- $given := ($auth.rbac).rootPassword }}
+{{- if and $stored $given (ne $stored (b64enc $given)) }}
+{{- fail (printf "auth.rbac.rootPassword differs from the password in the secret %s. To change it, first run `etcdctl user passwd root` and update that secret." $name) }}
+{{- end }}
+{{- if and (not $stored) $old.data (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-users" $name)) }}
+{{- fail (printf "The secret %s has no key %s, so this upgrade would lose the password of root. Copy it to that key first, or keep auth.existingSecretKey." $name $auth.existingSecretKey) }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Secret
@@ -11,7 +20,7 @@ metadata:
     # The volumes outlast the release, and so must their password.
     helm.sh/resource-policy: keep
 data:
-  {{ quote $auth.existingSecretKey }}: {{ dig "data" $auth.existingSecretKey (($auth.rbac).rootPassword | default (randAlphaNum 32) | b64enc) $old | quote }}
+  {{ quote $auth.existingSecretKey }}: {{ $stored | default ($given | default (randAlphaNum 32) | b64enc) | quote }}
 {{- end }}
 {{- if eq (include "quorate.peerTls" .) "chart" }}
 {{- $domain := include "quorate.domain" . }}

@@ -23,6 +23,7 @@
 {{- /* A pod or a job would wait for a missing secret, and act whenever that appears. */}}
 {{- if ne (toString ($values.checkHook).enabled) "false" }}
 {{- $secrets := list $values.tls.client.existingSecret $values.tls.peer.existingSecret $values.auth.existingSecret $values.auth.jwtSecret }}
+{{- if $values.backup.enabled }}{{ $secrets = concat $secrets (list $values.backup.envSecret $values.backup.identitySecret) }}{{ end }}
 {{- range $values.auth.users }}{{ $secrets = append $secrets (.passwordSecret).name }}{{ end }}
 {{- range compact $secrets }}
 {{- if not (lookup "v1" "Secret" $.Release.Namespace .) }}

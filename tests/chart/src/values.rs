@@ -60,7 +60,7 @@ const INVALID_RESTORE_VALUES: [(&str, &str); 7] = [
 ];
 
 /// Values, and a line that they lead to.
-const EXPECTED_RENDERINGS: [(&str, &str); 21] = [
+const EXPECTED_RENDERINGS: [(&str, &str); 22] = [
     ("replicas=3", "--listen-peer-urls=https://"),
     ("replicas=3", "tls.key: LS0t"),
     ("initialClusterState=existing", "--listen-peer-urls=http://"),
@@ -81,6 +81,7 @@ const EXPECTED_RENDERINGS: [(&str, &str); 21] = [
     ("global.defaultStorageClass=a", r#"storageClassName: "a""#),
     ("global.defaultStorageClass=a,persistence.storageClass=-", r#"storageClassName: """#),
     ("persistence.selector.matchLabels.a=b", r#"selector: {"matchLabels":{"a":"b"}}"#),
+    ("backup.enabled=true,backup.store=s3://a,backup.replicas=2", "{type: Recreate}"),
     ("service.type=NodePort", r#"type: "NodePort""#),
 ];
 

@@ -98,6 +98,15 @@ fn install_safely(ns: &Namespace) -> Result {
     let founded = ns.get(&format!("configmap {NAME}-founded"))?;
     ensure(founded["data"]["initial-cluster-state"] == "existing", "no bootstrap is recorded")?;
 
+    ns.step("values that could not take effect");
+    for (values, reason) in [
+        ("auth.rbac.rootPassword=other", "differs from the password in the secret"),
+        ("auth.existingSecretKey=other", "would lose the password of root"),
+        ("backup.enabled=true,backup.envSecret=missing", "There is no secret missing"),
+    ] {
+        expect_text(&ns.expect_failure(&upgrade(&format!("--set={values}")))?, reason)?;
+    }
+
     let state = || -> Result<_> {
         Ok((ns.secret(&format!("{NAME}-peer-tls"), "tls.key")?, ns.containers()?.remove(&pod(0))))
     };
