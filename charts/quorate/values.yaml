@@ -171,6 +171,7 @@ topologySpreadConstraints: []
 # These apply to the jobs and the backup, too.
 nodeSelector: {}
 tolerations: []
+# Unless seLinuxOptions.level is set here, the pods that mount a backup's volume share a level that is derived from the namespace.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

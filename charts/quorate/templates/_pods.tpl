@@ -16,6 +16,21 @@ tolerations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/*
+The same for the pods that mount the volume of a backup. With SELinux, a pod without a level gets a random one, and relabels the volume
+for itself alone. So these pods share one level in each namespace. OpenShift does that by itself, and refuses any other level.
+*/}}
+{{- define "quorate.podWithBackupVolume" -}}
+{{- $context := deepCopy .Values.podSecurityContext -}}
+{{- $options := $context.seLinuxOptions | default dict -}}
+{{- if not (or (hasKey $options "level") (.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+{{- $hash := adler32sum .Release.Namespace | atoi -}}
+{{- $level := printf "s0:c%d,c%d" (mod $hash 512) (add 512 (mod (div $hash 65536) 512)) -}}
+{{- $_ := set $context "seLinuxOptions" (set $options "level" $level) -}}
+{{- end -}}
+{{- include "quorate.pod" (dict "Values" (set (omit .Values "podSecurityContext") "podSecurityContext" $context)) -}}
+{{- end }}
+
 {{- define "quorate.container" -}}
 image: {{ include "quorate.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}

@@ -18,7 +18,7 @@ spec:
           labels:
             {{- include "quorate.selector" (list . "verify") | nindent 12 }}
         spec:
-          {{- include "quorate.pod" . | nindent 10 }}
+          {{- include ($backup.store | empty | ternary "quorate.podWithBackupVolume" "quorate.pod") . | nindent 10 }}
           {{- with $backup.serviceAccountName }}
           serviceAccountName: {{ quote . }}
           {{- end }}

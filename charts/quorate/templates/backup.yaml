@@ -22,7 +22,7 @@ spec:
       labels:
         {{- include "quorate.selector" (list . "backup") | nindent 8 }}
     spec:
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include ($backup.store | empty | ternary "quorate.podWithBackupVolume" "quorate.pod") . | nindent 6 }}
       {{- with $backup.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}

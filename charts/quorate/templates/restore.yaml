@@ -50,7 +50,7 @@ spec:
       labels:
         {{- include "quorate.selector" (list . "restore") | nindent 8 }}
     spec:
-      {{- include "quorate.pod" . | nindent 6 }}
+      {{- include (and $restore.at $hasSource | empty | ternary "quorate.pod" "quorate.podWithBackupVolume") . | nindent 6 }}
       {{- with $backup.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}

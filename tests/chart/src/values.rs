@@ -132,7 +132,24 @@ pub(crate) fn check() -> Result {
             expect_text(&rejection.ok_or(format!("{invalid_value} is accepted"))?, message)?;
         }
     }
+    check_selinux()?;
     check_releases()
+}
+
+/// The backup, its verification and a restore mount one volume, so they need the same level.
+fn check_selinux() -> Result {
+    let levels = |flag| -> Result<Vec<String>> {
+        let values = "--set=backup.enabled=true,restore.at=latest";
+        let objects = helm(&["template", "--is-upgrade", values, flag])?;
+        let rests = objects.split(r#""level":""#).skip(1);
+        Ok(rests.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())).collect())
+    };
+    let derived = levels("--namespace=a")?;
+    ensure(derived == ["s0:c98,c610"; 3], &format!("the levels are {derived:?}"))?;
+    let given = levels("--set=podSecurityContext.seLinuxOptions.level=s0:c1")?;
+    ensure(given.iter().all(|level| level == "s0:c1"), "the given level is replaced")?;
+    let on_openshift = levels("--api-versions=security.openshift.io/v1")?;
+    ensure(on_openshift.is_empty(), "OpenShift refuses a level of the chart")
 }
 
 /// Without a cluster the chart finds no image to check, so a chart of this test calls its template.
