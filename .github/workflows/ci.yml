@@ -101,7 +101,7 @@ jobs:
         with:
           distribution: temurin
           java-version: 25
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       # setup-python has no builds for Debian. Debian's Maven is too old, and only downloads the newer one.
       - name: Install Python and Maven
         run: |
@@ -126,7 +126,7 @@ jobs:
           if [ "$PART" = default ]; then bash .ci/run; else bash .ci/run --seed fresh --part "$PART"; fi
       - name: Keep the logs, the soak's chart, and what repeats a failure
         if: always() && matrix.part != 'default'
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.part }}-${{ github.run_attempt }}
           path: |
