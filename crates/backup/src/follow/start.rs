@@ -373,8 +373,11 @@ pub(super) async fn claim_timeline(context: Context<'_>, timeline: &Timeline) ->
     let store = context.writer.store;
     let stored_head = timeline.head.as_ref().expect("the head was recovered");
     election::check_unclaimed(store, Some(timeline)).await?;
-    // The directory of the timeline may have other permissions than the store.
-    store.put(&timeline.id.path(ObjectName::Head), stored_head).await?;
+    // The directory of the timeline may have other permissions than the store. A bucket has no
+    // directories, and may refuse a second write of the head within a second.
+    if store.is_directory() {
+        store.put(&timeline.id.path(ObjectName::Head), stored_head).await?;
+    }
     claim(context, Some(timeline), Some(stored_head.maintenance)).await?;
     write_first_head(context, timeline.id, stored_head).await
 }

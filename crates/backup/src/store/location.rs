@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
+use std::time::Duration;
 
 use datadir::DataDir;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ClientConfigKey, ObjectStore, RetryConfig};
 use platform::fs::{self, Stat as _};
 use platform::{Disk, OsDisk};
 use url::{Host, Url};
@@ -21,6 +22,9 @@ use crate::{TimelineId, host_lookup};
 
 /// How many times a request to S3 is retried before the caller sees the error.
 const RETRIES: usize = 3;
+/// The pause before a retry. Cloudflare R2 and Google Cloud Storage refuse a second write of one
+/// name within a second, so an earlier retry would be wasted.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The region that `object_store` uses if none is set.
 const DEFAULT_REGION: &str = "us-east-1";
 /// The schemes by which other tools name remote storage.
@@ -241,12 +245,17 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
     }
     // The timeout in `Store::request` comes first.
     let timeout = format!("{}s", options.timeout.as_secs() + 1);
+    let backoff = BackoffConfig {
+        init_backoff: RETRY_DELAY,
+        max_backoff: RETRY_DELAY,
+        ..BackoffConfig::default()
+    };
     let builder = builder
         .with_bucket_name(bucket)
         .with_http_connector(Connector)
         .with_disable_bulk_delete(true)
         .with_config(Key::Client(ClientConfigKey::Timeout), timeout)
-        .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() });
+        .with_retry(RetryConfig { backoff, max_retries: RETRIES, ..RetryConfig::default() });
     let prefix = object_store::path::Path::parse(prefix)?;
     let with_checksums = builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?;
     let region = builder.get_config_value(&Key::Region).unwrap_or(DEFAULT_REGION.to_owned());

@@ -1,5 +1,6 @@
 //! Backup stores that fail or lose objects, and snapshots that arrive corrupted.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::{fs, thread};
@@ -94,6 +95,22 @@ fn the_backup_process_waits_for_a_store_that_is_full_unreachable_or_slow() {
     assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 4);
     s3.state().fault = Fault::Unreachable;
     setup.fails_with("restore", "Check that the store is reachable");
+}
+
+#[test]
+fn no_write_fails_on_a_store_that_allows_one_a_second_to_each_name() {
+    let mut setup = Setup::new();
+    let s3 = MockS3::attach(&mut setup);
+    s3.state().write_times = Some(BTreeMap::new());
+    // The second process writes the head right after the first one's last write of it.
+    for (revision, message) in [(2, "stored a base"), (3, "following the cluster")] {
+        let backup_process = setup.follow("", message);
+        setup.record(revision..=revision);
+        let log = backup_process.log();
+        assert!(!log.contains("falling behind"), "{log}");
+        backup_process.stop();
+    }
+    setup.assert_restorable(3);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use testkit::listen;
 
@@ -73,6 +74,8 @@ pub(crate) struct State {
     pub(crate) is_locked: bool,
     /// As with R2, only the response to a write names a version.
     pub(crate) returns_version_on_write_only: bool,
+    /// As with R2, a name can be written once a second. This has the time of each last write.
+    pub(crate) write_times: Option<BTreeMap<String, Instant>>,
     pub(crate) blocked: usize,
     /// The keys that were listed or requested.
     pub(crate) accessed_keys: BTreeSet<String>,
@@ -176,6 +179,14 @@ impl State {
         }
         let Some(key) = args[1].strip_prefix("/bucket/") else { return (404, Vec::new()) };
         self.accessed_keys.insert(key.to_owned());
+        if args[0] == "PUT"
+            && let Some(write_times) = &mut self.write_times
+        {
+            if write_times.get(key).is_some_and(|time| time.elapsed() < Duration::from_secs(1)) {
+                return (429, b"SlowDown".into());
+            }
+            write_times.insert(key.to_owned(), Instant::now());
+        }
         match (args[0], self.fault) {
             ("GET", _) => {
                 return self
