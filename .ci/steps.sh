@@ -225,6 +225,8 @@ install_for_tests() {
     # For tests with a network and name servers of their own.
     from_debian unshare util-linux
     from_debian ip iproute2
+    # The reference for the check of units and environment files.
+    from_debian systemd-analyze systemd
 }
 
 # without_privileges COMMAND...: runs a command as an ordinary user would. For root, a user namespace takes all capabilities away, and

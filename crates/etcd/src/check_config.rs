@@ -15,6 +15,8 @@ mod setup_tests;
 mod shell_script;
 mod source;
 #[cfg(test)]
+mod systemd_tests;
+#[cfg(test)]
 mod tests;
 mod unit;
 mod warnings;

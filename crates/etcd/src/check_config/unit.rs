@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::str::Chars;
 
 use platform::fs::{self, Stat as _};
 
+use super::env_file::is_name;
 use super::invocation::{EnvFileReader, Invocation, User, Variables, flags_of, read_text};
 use crate::file::budget::Budget;
 
@@ -25,6 +27,9 @@ const PROVIDED_DIRS: [(&str, &str); 4] = [
     ("CacheDirectory", "/var/cache"),
     ("RuntimeDirectory", "/run"),
 ];
+
+/// What separates words for systemd. A no-break space from a web page does not.
+const BLANKS: [char; 4] = [' ', '\t', '\n', '\r'];
 
 /// Reads a unit, given its name or its path.
 pub(super) fn read(name_or_path: &str) -> Result<Invocation, String> {
@@ -90,10 +95,14 @@ pub(super) fn parse(
         effective.iter().map(|value| expand_specifiers(value, name, host, budget)).collect()
     };
     for line in values_of("Environment", &mut invocation.budget)? {
-        for assignment in split_args(&line, &mut invocation.budget)? {
+        for assignment in split(&line, Place::Environment, &mut invocation.budget)? {
             let (name, value) =
                 assignment.split_once('=').ok_or("Environment= needs NAME=value")?;
-            invocation.variables.insert(name.to_owned(), value.to_owned());
+            if is_name(name) {
+                invocation.variables.insert(name.to_owned(), value.to_owned());
+            } else {
+                invocation.warn(format!("systemd ignores {name:?}, which is no variable name"))?;
+            }
         }
     }
     for file in values_of("EnvironmentFile", &mut invocation.budget)? {
@@ -112,10 +121,18 @@ pub(super) fn parse(
     let [command] = &values_of("ExecStart", &mut invocation.budget)?[..] else {
         return Err("expected one ExecStart= in the section [Service]; a drop-in must clear the old one with an empty ExecStart=".to_owned());
     };
+    let words = command.trim_start_matches(['-', '+', '!', ':', '@']);
+    let prefixes = &command[..command.len() - words.len()];
     // These prefixes keep root's rights.
-    let is_privileged = command.trim_start_matches('-').starts_with(['+', '!']);
-    let command = split_args(command.trim_start_matches(['-', '+', '!']), &mut invocation.budget)?;
-    let command = expand_variables(&command, &invocation.variables, &mut invocation.budget)?;
+    let is_privileged = prefixes.contains(['+', '!']);
+    let mut command = split(words, Place::Command, &mut invocation.budget)?;
+    // With this prefix, the second word is the name of the process.
+    if prefixes.contains('@') && command.len() > 1 {
+        command.remove(1);
+    }
+    if !prefixes.contains(':') {
+        command = expand_variables(&command, &invocation.variables, &mut invocation.budget)?;
+    }
     invocation.flags = flags_of(command)?;
     let directory = values_of("WorkingDirectory", &mut invocation.budget)?.pop();
     invocation.directory =
@@ -142,7 +159,8 @@ fn service_section(
     invocation: &mut Invocation,
 ) -> Result<Vec<(String, String)>, String> {
     let mut joined = String::new();
-    for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
+    for line in text.lines().filter(|line| !line.trim_start_matches(BLANKS).starts_with(['#', ';']))
+    {
         // Only a backslash at the very end continues a line, and only if it is not escaped.
         let backslashes = line.len() - line.trim_end_matches('\\').len();
         let is_continued = backslashes % 2 == 1;
@@ -151,18 +169,20 @@ fn service_section(
     }
     let mut section = None;
     let mut assignments = Vec::new();
-    for line in joined.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for line in joined.lines().map(|line| line.trim_matches(BLANKS)).filter(|line| !line.is_empty())
+    {
         let (key, value) = line.split_once('=').unwrap_or((line, ""));
         if line.starts_with('[') {
             section = Some(line);
-        } else if section.is_none() || line.starts_with('-') {
+        } else if section.is_none() || line.trim_start().starts_with('-') {
             let start = key.split(' ').next().unwrap_or(key);
             invocation.warn(format!(
                 "systemd ignores the line that begins with {start}; a heading such as [Service] is missing, or a backslash as the very last character of the line before it"
             ))?;
-        } else if section == Some("[Service]") {
+        } else if section == Some("[Service]") && line.contains('=') {
             invocation.budget.spend_on(key)?;
-            assignments.push((key.trim().to_owned(), value.trim().to_owned()));
+            assignments
+                .push((key.trim_matches(BLANKS).to_owned(), value.trim_matches(BLANKS).to_owned()));
         }
     }
     Ok(assignments)
@@ -203,8 +223,53 @@ fn expand_specifiers(
     Ok(expanded)
 }
 
-/// Splits a string at spaces outside quotes, as systemd does.
+/// Where a text stands, which decides what a backslash means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// In `ExecStart=`, C's escapes count, and any other backslash stays.
+    Command,
+    /// In `Environment=`, C's escapes count, and any other backslash makes the word invalid.
+    Environment,
+    /// A backslash only takes the next character literally.
+    Other,
+}
+
+/// Appends what a backslash and the next of `characters` stand for.
+fn unescape(characters: &mut Chars<'_>, place: Place, word: &mut String) -> Result<(), String> {
+    let next = characters.next();
+    if place == Place::Other {
+        word.extend(next);
+        return Ok(());
+    }
+    match next {
+        Some(c @ ('\\' | '"' | '\'')) => word.push(c),
+        Some('s') => word.push(' '),
+        Some('t') => word.push('\t'),
+        Some('n') => word.push('\n'),
+        Some(c @ ('a' | 'b' | 'f' | 'r' | 'v' | 'x' | 'u' | 'U' | '0'..='7')) => {
+            return Err(format!(
+                "only systemd decodes \\{c}; double the backslash to keep it, or name the member's process with --pid"
+            ));
+        }
+        _ if place == Place::Environment => {
+            let reason = "systemd ignores a line Environment= from an unknown escape on; double the backslash to keep it";
+            return Err(reason.to_owned());
+        }
+        _ => {
+            word.push('\\');
+            word.extend(next);
+        }
+    }
+    Ok(())
+}
+
+/// Splits the value of a variable, or a list of names, into words.
 pub(super) fn split_args(text: &str, budget: &mut Budget) -> Result<Vec<String>, String> {
+    split(text, Place::Other, budget)
+}
+
+/// Splits a string at blanks outside quotes, as systemd does.
+fn split(text: &str, place: Place, budget: &mut Budget) -> Result<Vec<String>, String> {
     let mut args = Vec::new();
     let mut finish = |arg: Option<String>| -> Result<(), String> {
         if let Some(arg) = arg {
@@ -223,8 +288,8 @@ pub(super) fn split_args(text: &str, budget: &mut Budget) -> Result<Vec<String>,
                 quote = Some(c);
                 arg.get_or_insert_default();
             }
-            '\\' => arg.get_or_insert_default().extend(characters.next()),
-            c if c.is_whitespace() && quote.is_none() => finish(arg.take())?,
+            '\\' => unescape(&mut characters, place, arg.get_or_insert_default())?,
+            c if BLANKS.contains(&c) && quote.is_none() => finish(arg.take())?,
             c => arg.get_or_insert_default().push(c),
         }
     }
