@@ -139,7 +139,8 @@ impl Member {
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
         let startup_pipes = StartupPipes::find(&config);
-        let security = Security::load(&config)?;
+        let mut security = Security::load(&config)?;
+        security.peers = security.peers.behind(options.link.clone());
         let manager = options.reports_to_systemd.then(Manager::find).flatten();
         let start_report = StartReport::start(&config, manager)?;
         if config.extra.standby() {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use datadir::survey::Access;
 use tempfile::TempDir;
+use transport::Link;
 
 use self::resources::{Descriptors, Port};
 use crate::start::failure::StartFailure;
@@ -125,10 +126,36 @@ impl TestCluster {
         }
     }
 
+    /// Ends a member, if it runs, without a leadership transfer or another message to its peers.
+    /// It keeps its data and its ports. Unlike in a real crash, it closes its files in order.
+    pub fn kill(&mut self, index: usize) {
+        self.isolate(index);
+        if let Some(member) = self.member(index) {
+            member.skip_leader_transfer();
+        }
+        self.stop(index);
+    }
+
+    /// Cuts a running member off from the other members, until [`TestCluster::reconnect`] or a
+    /// restart. Its clients stay connected. An isolated leader remains [`TestCluster::leader`]
+    /// until it steps down or another is elected.
+    pub fn isolate(&self, index: usize) {
+        if let Some(running) = &self.nodes[index].running {
+            running.link.set_cut(true);
+        }
+    }
+
+    /// Ends the isolation of a member. This does not wait for it to catch up.
+    pub fn reconnect(&self, index: usize) {
+        if let Some(running) = &self.nodes[index].running {
+            running.link.set_cut(false);
+        }
+    }
+
     /// Starts a member again with its data and its ports, after stopping it if it runs.
     ///
-    /// If a majority of the members runs then, this returns when all running members serve.
-    /// Otherwise none can, and it returns at once.
+    /// If a majority of the members runs then and is not isolated, this returns when all of those
+    /// serve. Otherwise none can, and it returns at once.
     ///
     /// # Errors
     /// If the member does not start, has been removed from the cluster, or does not serve within a
@@ -136,26 +163,28 @@ impl TestCluster {
     pub fn restart(&mut self, index: usize) -> Result<(), LaunchError> {
         self.stop(index);
         self.nodes[index].relaunch()?;
-        if self.running().count() <= self.nodes.len() / 2 {
+        if self.connected().count() <= self.nodes.len() / 2 {
             return Ok(());
         }
         self.wait_until_ready(index).inspect_err(|_| self.stop(index))
     }
 
-    fn running(&self) -> impl Iterator<Item = &Running> {
-        self.nodes.iter().filter_map(|node| node.running.as_ref())
+    /// The members that run and are not isolated.
+    fn connected(&self) -> impl Iterator<Item = &Running> {
+        let running = self.nodes.iter().filter_map(|node| node.running.as_ref());
+        running.filter(|running| !running.link.is_cut())
     }
 
-    /// Waits until there is a leader, and no running member is still starting. `latest` is the
+    /// Waits until there is a leader, and no connected member is still starting. `latest` is the
     /// member that was launched last.
     fn wait_until_ready(&self, latest: usize) -> Result<(), LaunchError> {
         let Node { config, running, .. } = &self.nodes[latest];
-        let Running { member, first_notice } = running.as_ref().expect("it was launched");
+        let Running { member, first_notice, .. } = running.as_ref().expect("it was launched");
         let started_at = Instant::now();
         let mut campaign_after = Duration::ZERO;
         loop {
             thread::sleep(POLL_INTERVAL);
-            let has_started = self.running().all(|running| running.first_notice.get().is_some());
+            let has_started = self.connected().all(|running| running.first_notice.get().is_some());
             if first_notice.get() == Some(&MemberNotice::Removed) {
                 let text = format!("{} has been removed from the cluster", config.name);
                 return Err(LaunchError::Join(text));
@@ -201,6 +230,7 @@ struct Running {
     member: Member,
     /// Empty while the member starts.
     first_notice: Arc<OnceLock<MemberNotice>>,
+    link: Link,
 }
 
 impl Node {
@@ -243,9 +273,14 @@ impl Node {
                 let _ = first_notice.set(notice);
             }
         };
-        let options = LaunchOptions { has_small_files: true, ..LaunchOptions::default() };
+        let link = Link::default();
+        let options = LaunchOptions {
+            has_small_files: true,
+            link: Some(link.clone()),
+            ..LaunchOptions::default()
+        };
         let member = Member::try_launch(&self.config, notify, &options)?;
-        self.running = Some(Running { member, first_notice });
+        self.running = Some(Running { member, first_notice, link });
         Ok(())
     }
 
@@ -298,7 +333,7 @@ mod tests {
         let leader = cluster.leader().expect("a leader");
         let member = cluster.member(leader).expect("it runs");
         let term = member.status().term();
-        for running in cluster.running() {
+        for running in cluster.connected() {
             (0..3).for_each(|_| running.member.skip_election_timeout());
         }
         let config = client::Config::new([&cluster.endpoints()[leader]]).timeout(TIMEOUT);

@@ -11,6 +11,7 @@ use tokio::net::UnixStream;
 
 use crate::forward::Forward;
 use crate::io::{Connection, with_timeout};
+use crate::link;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
@@ -48,7 +49,8 @@ pub(crate) async fn connect(
         };
         io::Error::new(err.kind(), format!("dial {network} {}: {reason}", url.address()))
     });
-    result.map_err(|err| name_proxy(url, err))
+    let Dialed { connection, forward } = result.map_err(|err| name_proxy(url, err))?;
+    Ok(Dialed { connection: link::attach(tls, connection), forward })
 }
 
 /// Adds the proxy for `url` to an error, if there is a proxy.

@@ -39,6 +39,7 @@ mod headers;
 mod incoming;
 mod io;
 mod keep_alive_batch;
+mod link;
 mod metrics;
 mod mismatch;
 mod mtu_probe;
@@ -75,6 +76,7 @@ pub use event::{
 pub use incoming::MinThroughput;
 pub use io::Connection;
 pub use keep_alive_batch::{KEEP_ALIVES_PER_REQUEST_MAX, LeasesPerRequest, Renewed};
+pub use link::Link;
 pub use metrics::{Collectors, Metrics};
 pub use non_member::{Declined, STARTING_HEADER, decline_or_donate};
 pub use pipeline::PIPELINE_MESSAGES_MAX;

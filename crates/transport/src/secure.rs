@@ -9,6 +9,7 @@ use tls::{Acceptor, Connector, InUse, Options, Refused};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::io::Connection;
+use crate::link::Link;
 
 /// TLS for accepting and for opening connections. Clones share the files that were read.
 #[derive(Clone, Debug)]
@@ -18,6 +19,8 @@ pub struct Tls {
     connector: Connector,
     /// See [`Tls::connecting_from`].
     pub(crate) source: Option<IpAddr>,
+    /// See [`Tls::behind`].
+    pub(crate) link: Option<Link>,
 }
 
 impl Tls {
@@ -28,7 +31,7 @@ impl Tls {
     pub fn new(options: &Options) -> Result<Self, tls::Error> {
         let acceptor = options.has_cert().then(|| Acceptor::new(options, &["http/1.1"]));
         let acceptor = acceptor.transpose()?.map(Acceptor::checking_origin);
-        Ok(Self { acceptor, connector: Connector::new(options, &[])?, source: None })
+        Ok(Self { acceptor, connector: Connector::new(options, &[])?, source: None, link: None })
     }
 
     /// Makes this value and its clones use the files of `other` for new connections. Open
@@ -51,6 +54,13 @@ impl Tls {
     #[must_use]
     pub fn connecting_from(self, source: Option<IpAddr>) -> Self {
         Self { source, ..self }
+    }
+
+    /// Puts the connections of both directions behind a link, also those without TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn behind(self, link: Option<Link>) -> Self {
+        Self { link, ..self }
     }
 
     /// Performs the server's half of a handshake. As in etcd, a client must connect from an address

@@ -19,6 +19,7 @@ use crate::event::{Caller, Event, Owner};
 use crate::handler;
 use crate::hex;
 use crate::io::Connection;
+use crate::link;
 use crate::metrics::Metrics;
 use crate::mismatch::MismatchLogLimiter;
 use crate::mtu_probe;
@@ -182,6 +183,7 @@ impl Transport {
             if let Some((connection, caller)) =
                 open_socket(shared.config.tls.as_ref(), socket, is_secure).await
             {
+                let connection = link::attach(shared.config.tls.as_ref(), connection);
                 handler::serve(shared, connection, caller, keep_alive).await;
             }
             drop((connection_guard, guard));

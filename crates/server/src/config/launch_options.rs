@@ -14,6 +14,8 @@ pub struct LaunchOptions {
     pub(crate) reports_to_systemd: bool,
     /// Whether the member reserves little disk space and address space, as those of tests do.
     pub(crate) has_small_files: bool,
+    /// The switch with which a test cuts the member off from its peers.
+    pub(crate) link: Option<transport::Link>,
 }
 
 impl LaunchOptions {

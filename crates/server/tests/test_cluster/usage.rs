@@ -53,6 +53,45 @@ async fn a_restarted_leader_catches_up_at_the_same_address() {
 }
 
 #[tokio::test]
+async fn a_killed_leader_is_replaced_and_can_be_restarted() {
+    let mut cluster = TestCluster::start(3).expect("a cluster");
+    let leader = eventually("a leader", || cluster.leader());
+    cluster.kill(leader);
+    cluster.kill(leader);
+    assert!(cluster.member(leader).is_none());
+    let next = eventually("another leader", || cluster.leader());
+    put(&connect(&cluster.endpoints()[next..=next]).await, "later").await;
+    cluster.restart(leader).expect("a restart");
+    assert_eq!(value_at(&cluster, leader).await, b"later");
+}
+
+#[tokio::test]
+async fn an_isolated_leader_serves_stale_keys_until_it_is_reconnected() {
+    let cluster = TestCluster::start(3).expect("a cluster");
+    let leader = eventually("a leader", || cluster.leader());
+    let client = connect(&cluster.endpoints()[leader..=leader]).await;
+    put(&client, "first").await;
+    cluster.isolate(leader);
+    let next = eventually("another leader", || cluster.leader().filter(|index| *index != leader));
+    put(&connect(&cluster.endpoints()[next..=next]).await, "second").await;
+    let stale = client.get("k").serializable().await.expect("a local read");
+    assert_eq!(stale.kvs[0].value, "first");
+    cluster.reconnect(leader);
+    assert_eq!(value_at(&cluster, leader).await, b"second");
+}
+
+#[tokio::test]
+async fn a_restart_ends_an_isolation_and_does_not_wait_for_isolated_members() {
+    let mut cluster = TestCluster::start(3).expect("a cluster");
+    put(&connect(&cluster.endpoints()).await, "kept").await;
+    cluster.isolate(0);
+    cluster.isolate(1);
+    cluster.restart(2).expect("a restart without a majority");
+    cluster.restart(0).expect("a restart");
+    assert_eq!(value_at(&cluster, 0).await, b"kept");
+}
+
+#[tokio::test]
 async fn all_members_can_be_stopped_and_restarted_one_by_one() {
     for size in [1, 3] {
         let mut cluster = TestCluster::start(size).expect("a cluster");
