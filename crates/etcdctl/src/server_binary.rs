@@ -69,16 +69,19 @@ pub(crate) fn check_config(
 ) -> Result<CheckConfigOutput, String> {
     let output = server.arg("check-config").args(arguments).output();
     let result = output.map_err(|error| error.to_string()).and_then(|output| {
-        serde_json::from_slice(&output.stdout).map_err(|_| explain_missing_result(&output.stderr))
+        serde_json::from_slice(&output.stdout)
+            .map_err(|_| explain_missing_result(output.status.code(), &output.stderr))
     });
     result.map_err(|reason| format!("{} check-config: {reason}", server.get_program().display()))
 }
 
-/// Explains a run of `etcd check-config` that has printed no result.
-fn explain_missing_result(stderr: &[u8]) -> String {
-    match String::from_utf8_lossy(stderr).trim() {
-        "" => "no verdict; use the server of this release".to_owned(),
-        reason => reason.to_owned(),
+/// Explains a run of `etcd check-config` that has printed no result. etcd's own server takes the
+/// word for an invalid flag, and exits with 1. Ours exits with 1 only after printing a result.
+fn explain_missing_result(exit_code: Option<i32>, stderr: &[u8]) -> String {
+    let stderr_text = String::from_utf8_lossy(stderr);
+    match exit_code == Some(1) || stderr_text.trim().is_empty() {
+        true => "no verdict; use the server of this release".to_owned(),
+        false => stderr_text.trim().to_owned(),
     }
 }
 
@@ -87,9 +90,11 @@ mod tests {
     use super::explain_missing_result;
 
     #[test]
-    fn a_missing_result_is_explained_by_the_error_output() {
-        assert_eq!(explain_missing_result(b""), "no verdict; use the server of this release");
+    fn the_exit_code_distinguishes_the_server_of_etcd_from_an_unreadable_source() {
+        let too_old = "no verdict; use the server of this release";
+        assert_eq!(explain_missing_result(Some(1), b"failed to verify flags\n"), too_old);
+        assert_eq!(explain_missing_result(None, b""), too_old);
         let unreadable = "check-config.env: no such file or directory";
-        assert_eq!(explain_missing_result(unreadable.as_bytes()), unreadable);
+        assert_eq!(explain_missing_result(Some(2), unreadable.as_bytes()), unreadable);
     }
 }
