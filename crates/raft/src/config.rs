@@ -89,6 +89,10 @@ pub struct Config {
     pub disable_conf_change_validation: bool,
     /// A leader that is removed or demoted to a learner becomes a follower.
     pub step_down_on_removal: bool,
+    /// A leader answers only one heartbeat response of a follower per tick with an empty append.
+    /// That still recovers lost appends. Otherwise each read costs such an append while entries are
+    /// in flight, as in etcd.
+    pub limit_empty_appends: bool,
     /// Seed of the randomized election timeouts. It is combined with `id`, so that members with
     /// equal seeds have different timeouts.
     pub seed: u64,
@@ -119,6 +123,7 @@ impl Config {
             disable_proposal_forwarding: false,
             disable_conf_change_validation: false,
             step_down_on_removal: false,
+            limit_empty_appends: false,
             seed: 0,
             log_level: None,
         }

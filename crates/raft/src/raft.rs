@@ -53,6 +53,9 @@ struct LeaderState {
     /// For each follower that cannot catch up with the storage's snapshot, the index that it must
     /// reach. This is only reported to the application; the algorithm does not read it.
     outdated_snapshots: BTreeMap<u64, u64>,
+    /// The followers whose heartbeat response has caused an append since the last tick, with
+    /// [`Config::limit_empty_appends`].
+    reminded: Vec<u64>,
 }
 
 /// The Raft state of one member.

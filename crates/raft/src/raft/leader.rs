@@ -530,8 +530,14 @@ impl<S: Storage> Raft<S> {
         progress.msg_app_flow_paused = false;
         // The follower may have missed appends. While probing, even an empty append is needed to
         // end the probe.
-        if progress.match_index < last_index || progress.state == ProgressState::Probe {
-            self.maybe_send_append(m.from, true);
+        let is_probing = progress.state == ProgressState::Probe;
+        if progress.match_index < last_index || is_probing {
+            let reminded = &mut self.leader_state.reminded;
+            let is_first = !reminded.contains(&m.from);
+            if is_first && self.config.limit_empty_appends {
+                reminded.push(m.from);
+            }
+            self.maybe_send_append(m.from, is_first || is_probing);
         }
         if let Some(acked_read_count) = acked_read_count {
             self.read_only.receive_ack(m.from, acked_read_count);

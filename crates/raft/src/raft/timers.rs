@@ -55,6 +55,7 @@ impl<S: Storage> Raft<S> {
 
     fn tick_heartbeat(&mut self) {
         self.timers.heartbeat_elapsed += 1;
+        self.leader_state.reminded.clear();
         self.tick_quiesced();
         if self.timers.election_elapsed >= self.timers.election_timeout {
             self.timers.election_elapsed = 0;

@@ -160,6 +160,7 @@ impl Sim {
             pre_vote: rng.below(2) == 0,
             check_quorum,
             step_down_on_removal: rng.below(2) == 0,
+            limit_empty_appends: seed.is_multiple_of(2),
             max_size_per_msg,
             max_inflight_bytes: if max_size_per_msg == 64 {
                 64 * u64::from(rng.below(3))

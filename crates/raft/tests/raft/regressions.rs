@@ -134,6 +134,25 @@ fn a_late_heartbeat_response_confirms_no_later_read() {
     }
 }
 
+#[test]
+fn heartbeat_responses_cause_one_empty_append_per_tick_if_they_are_limited() {
+    for (limit_empty_appends, expected) in [(false, 3), (true, 1)] {
+        let mut node = leader(Config { limit_empty_appends, ..Config::new(1) }, &[1, 2, 3], &[]);
+        acknowledge(&mut node, 2, 11);
+        node.propose(Bytes::from_static(b"in flight")).expect("a proposal");
+        drain_ready(&mut node);
+        for _ in 0..2 {
+            node.tick();
+            for _ in 0..3 {
+                node.step(message(MessageType::HeartbeatResp, 2, 2)).expect("an answer");
+            }
+            let (messages, _) = drain_ready(&mut node);
+            let appends = messages.iter().filter(|m| m.msg_type == MessageType::App);
+            assert_eq!(appends.count(), expected);
+        }
+    }
+}
+
 /// In the Go library (etcd-io/raft#442), a snapshot was modified while it was being sent. Here each
 /// returned snapshot is an independent value.
 #[test]

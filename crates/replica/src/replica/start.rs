@@ -230,6 +230,7 @@ fn raft_config(options: &Options, applied: u64) -> Config {
         max_inflight_bytes: options.inflight_bytes_max().unwrap_or(0),
         check_quorum: true,
         pre_vote: options.pre_vote,
+        limit_empty_appends: true,
         seed: options.seed,
         log_level: options.log_level,
         ..Config::new(options.id)
