@@ -66,7 +66,7 @@ globalThis.searchKeywords = {
   'start/api':
     'list all keys, watch prefix, compare and swap, lease ttl expire, distributed lock mutex, rest http curl, base64, python java clientv3, request is too large, max value size, too many operations, load balancer',
   'start/cluster':
-    'set up three node cluster, high availability ha setup, production deployment, bare metal vms, systemd, generate self-signed certificates, openssl cfssl, which ports 2379 2380, quickstart',
+    'set up three node cluster, high availability ha setup, production deployment, bare metal vms, systemd, generate self-signed certificates, openssl cfssl, which ports 2379 2380, quickstart, external etcd for kubernetes',
   'start/concepts':
     'architecture, raft consensus, how many nodes, odd number, fault tolerance, majority, split brain, network partition, strong consistency, linearizable vs serializable, stale reads, mvcc revision, cap theorem, required revision has been compacted, lease not found',
   'start/install':

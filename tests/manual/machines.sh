@@ -4,6 +4,7 @@
 #
 #   machines.sh connect NAME=ADDRESS...   makes the network
 #   machines.sh create NAME PROGRAM...    gives a machine a new disk with these programs; one that runs is killed first
+#   machines.sh move NAME ADDRESS         gives a machine another address
 #   machines.sh install NAME              does what installing the Debian package does
 #   machines.sh put NAME MODE FROM TO     copies a file to a machine
 #   machines.sh crash NAME                kills all processes of a machine
@@ -17,7 +18,7 @@ readonly MACHINES=/run/machines
 # The home folders of all machines, by name and by address. Each machine sees them, for the stand-in of scp.
 readonly HOMES=/run/homes
 readonly USER_ID=65534
-readonly SEARCHED=/opt/stand-ins:/usr/sbin:/usr/bin:/sbin:/bin
+readonly SEARCHED=/opt/stand-ins:/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin
 
 connect() {
     local machine name address
@@ -34,6 +35,13 @@ connect() {
         mkdir -p "$MACHINES/$name" "$HOMES/$name"
         ln -s "$name" "$HOMES/$address"
     done
+}
+
+# move NAME ADDRESS
+move() {
+    ip -netns "$1" address flush dev eth0
+    ip -netns "$1" address add "$2/24" dev eth0
+    ln -s "$1" "$HOMES/$2"
 }
 
 # as_root NAME COMMAND...
@@ -59,9 +67,12 @@ create() {
     mount -t tmpfs -o mode=755 none "$root/run"
     mount --bind /dev "$root/dev"
     mount --bind --mkdir "$HOMES" "$root$HOMES"
-    as_root "$name" rm -rf /etc/etcd /etc/default/etcd /var/lib/etcd /var/log/etcd /var/log/etcd.log "$HOMES/$name"
+    as_root "$name" rm -rf /etc/etcd /usr/local/bin/etcd-backup /var/lib/etcd /var/log/etcd /var/log/etcd.log "$HOMES/$name"
     install -d -o "$USER_ID" "$HOMES/$name"
     cp -r "$repository/contrib" "$HOMES/$name"
+    # The stand-in of scp finds the settings there.
+    install -d "$HOMES/$name/.etc-default"
+    mount --bind "$HOMES/$name/.etc-default" "$root/etc/default"
 
     for file in "${@:2}"; do
         put "$name" 755 /dev/null "/usr/bin/${file##*/}"
@@ -96,7 +107,7 @@ run() {
 }
 
 case $1 in
-    connect | create | put | crash | run) "$@" ;;
+    connect | move | create | put | crash | run) "$@" ;;
     install) install_package "$2" ;;
     *) echo "machines.sh: unknown command: $1" >&2; exit 2 ;;
 esac

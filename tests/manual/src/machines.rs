@@ -69,6 +69,11 @@ impl Machines {
         manage("create", [Path::new(name)].into_iter().chain(binaries)).map(drop)
     }
 
+    /// Moves a machine to another address in the same network.
+    pub(crate) fn change_address(&self, name: &str, address: &str) -> Result {
+        manage("move", [name, address]).map(drop)
+    }
+
     /// Does what `apt install` of our package does.
     pub(crate) fn install_package(&self, name: &str) -> Result {
         manage("install", [name]).map(drop)

@@ -1,5 +1,5 @@
-//! The steps of the scenario. They back up one member, take one cluster from the tutorial through
-//! each runbook to the recipes, migrate an etcd cluster, and set one up for production.
+//! The steps of the scenario. They back up one member, take a cluster without self-healing through
+//! each runbook to the recipes, migrate an etcd cluster, and then operate the whole setup.
 
 mod backup;
 mod examples;
@@ -17,7 +17,7 @@ type Step = fn(&mut Reader<'_>, &Machines) -> Result;
 pub(crate) const ETCD_35: &str = "a new cluster of etcd 3.5";
 
 /// Each step begins in a new shell, with the cluster that the one before has left.
-pub(crate) const STEPS: [(&str, Step); 30] = [
+pub(crate) const STEPS: [(&str, Step); 33] = [
     ("back up, break and restore one member", backup::run),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
@@ -47,8 +47,23 @@ pub(crate) const STEPS: [(&str, Step); 30] = [
     ("close the way back", migration::finalize_migration),
     ("a cluster for production", production::set_up),
     ("its backup process is killed", production::lose_the_backup_process),
+    ("renew the certificates for production", production::renew),
     ("restore the cluster for production", production::restore),
+    ("production loses its quorum", production::lose_quorum),
+    ("a new machine for production", production::replace_machine),
 ];
+
+const SETUP: &str = "start/cluster.md";
+const NAME_MEMBERS: &str = "2. Name the members, and create a CA";
+const CERTIFICATES: &str = "3. Install the certificates";
+const CHOOSE_SETTINGS: &str = "4. Choose the settings";
+const INSTALL_SETTINGS: &str = "5. Install the settings";
+const START: &str = "6. Start the members";
+const USE_CLUSTER: &str = "7. Use the cluster";
+/// The directory of `production.env` in the package, and on the test's workstation.
+const TEMPLATE: (&str, &str) = ("/usr/share/quorate", "contrib/systemd");
+/// Leaves out the units of the backup, as the pages tell a reader without a store to.
+const WITHOUT_BACKUP: (&str, &str) = (" etcd-backup etcd-backup-verify.timer", "");
 
 /// The number of keys below `/kept/`, which every runbook must preserve.
 const PRESERVED_KEYS: usize = 20;
@@ -60,9 +75,16 @@ fn set_up(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     bootstrap_cluster(reader, machines)
 }
 
-/// Follows the tutorial on machines that have the package.
+/// Follows the setup on machines that have the package, but leaves out what a cluster that comes
+/// from etcd lacks. Self-healing and auto-free would also end the alarms before their runbooks do.
 fn bootstrap_cluster(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow("start/cluster.md", "Set up a three-member cluster with TLS")?;
+    for step in [NAME_MEMBERS, CERTIFICATES, CHOOSE_SETTINGS] {
+        reader.follow_with(SETUP, step, &[TEMPLATE])?;
+    }
+    reader.run_in_shell("sed -Ei '/^ETCD_(SELF_HEAL|AUTO_FREE|ACCESS_LOG)/d' production.env")?;
+    for step in [INSTALL_SETTINGS, START, USE_CLUSTER] {
+        reader.follow_with(SETUP, step, &[WITHOUT_BACKUP])?;
+    }
     machines
         .admin(&format!("for n in $(seq {PRESERVED_KEYS}); do etcdctl put /kept/$n $n; done"))?;
     check_cluster(machines)
@@ -90,7 +112,9 @@ fn monitor(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     machines.admin(
         "setsid --fork etcdutl backup follow backups --listen-metrics-urls http://10.0.0.9:2382 > backup.log 2>&1",
     )?;
-    prometheus::start(machines, reader.yaml("operate/monitoring.md", "Prometheus")?)?;
+    let backups = r#""10.0.0.1:2382", "10.0.0.2:2382", "10.0.0.3:2382""#;
+    let configuration = reader.yaml("operate/monitoring.md", "Prometheus")?;
+    prometheus::start(machines, &configuration.replace(backups, r#""10.0.0.9:2382""#))?;
     // Alerts about latency depend on this machine's load.
     prometheus::await_no_alert(machines, "Etcd([^S]|Self).*")
 }

@@ -1,4 +1,4 @@
-//! The steps for rolling.md and rollback.md. The tutorial's cluster is bootstrapped again
+//! The steps for rolling.md and rollback.md. The setup's cluster is bootstrapped again
 //! with etcd 3.5, which goes to our server and back.
 
 use super::{bootstrap_cluster, check_cluster};

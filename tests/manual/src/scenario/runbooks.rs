@@ -1,7 +1,7 @@
 //! Each step causes a problem, sees its symptom and its alert, follows the runbook, and checks
 //! the result.
 
-use super::check_cluster;
+use super::{CERTIFICATES, INSTALL_SETTINGS, SETUP, WITHOUT_BACKUP, check_cluster};
 use crate::Result;
 use crate::machines::{MEMBERS, Machines, contains};
 use crate::prometheus::{await_alert, await_no_alert, await_series};
@@ -16,16 +16,15 @@ const QUORUM: &str = "incidents/quorum.md";
 const RESTORE: &str = "incidents/restore.md";
 const SLOW: &str = "incidents/slow.md";
 const SECURITY: &str = "operate/security.md";
-const REISSUE: &str = "Renew expiring or expired TLS certificates";
 const PREREQUISITES: &str = "Before you begin";
 /// The steps that bring a member into the cluster.
-const JOIN: [&str; 3] =
+pub(super) const JOIN: [&str; 3] =
     ["2. Prepare the machine", "3. Add it as a learner", "4. Promote the learner"];
 /// Expands to the name of the snapshot from before the data loss.
 const FIRST_SNAPSHOT: &str = "$(ls snapshot-*.db | head -n 1)";
 const RESTORE_ONE: &str = "2. Restore one member";
 /// What that step restores, as the page has it.
-const SNAPSHOT_SOURCE: &str = "snapshot restore restore.db";
+const SNAPSHOT_SOURCE: &str = "etcdutl snapshot restore restore.db";
 const ENABLE_AUTH: &str =
     "etcdctl user add root:secret; etcdctl user grant-role root root; etcdctl auth enable";
 const DISABLE_AUTH: &str = "etcdctl auth disable; etcdctl user delete root";
@@ -42,11 +41,14 @@ pub(super) fn replace_member(reader: &mut Reader<'_>, machines: &Machines) -> Re
     reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(REPLACE, "1. Remove the old member")?;
     machines.install_package("m3")?;
-    let only_m3 = [("< members", "< <(grep m3 members)"), ("m1, m2, m3", "m3")];
-    reader.follow_with("start/cluster.md", "5. Install the files", &only_m3)?;
+    reader.follow(REPLACE, "Set up a new machine")?;
+    let only_m3 = [("< members", "< <(grep '^m3 ' members)"), ("m1, m2, m3", "m3"), WITHOUT_BACKUP];
+    for step in [CERTIFICATES, INSTALL_SETTINGS] {
+        reader.follow_with(SETUP, step, &only_m3)?;
+    }
     for step in JOIN {
         machines.eventually("etcdctl put /written meanwhile")?;
-        reader.follow(REPLACE, step)?;
+        reader.follow_with(REPLACE, step, &[WITHOUT_BACKUP])?;
     }
 
     check_cluster(machines)?;
@@ -72,7 +74,7 @@ pub(super) fn corrupt(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.follow(CORRUPT, "2. Disarm the alarm")?;
     machines.eventually("etcdctl put /written meanwhile")?;
     for step in JOIN {
-        reader.follow(REPLACE, step)?;
+        reader.follow_with(REPLACE, step, &[WITHOUT_BACKUP])?;
     }
 
     check_cluster(machines)?;
@@ -154,7 +156,8 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
     reader.follow(QUORUM, "Recover from quorum loss (no leader)")?;
     machines.eventually("etcdctl --user root:secret put /written alone")?;
     machines.admin(DISABLE_AUTH)?;
-    for substitutions in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
+    let m2 = [("m3", "m2"), ("10.0.0.3", "10.0.0.2"), WITHOUT_BACKUP];
+    for substitutions in [&m2[..], &[WITHOUT_BACKUP]] {
         for step in JOIN {
             reader.follow_with(REPLACE, step, substitutions)?;
         }
@@ -220,7 +223,7 @@ pub(super) fn restore_and_join(
 /// The point is that of the snapshot in [`restore`], which is so restored a second time.
 pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let status = format!("etcdutl snapshot status {FIRST_SNAPSHOT} -w json | jq .revision");
-    let source = format!("backup restore backups --at {}", machines.admin(&status)?.trim());
+    let source = format!("etcdutl backup restore backups --at {}", machines.admin(&status)?.trim());
     let last_revision = machines.admin("etcdctl put /later value -w json | jq .header.revision")?;
     machines.admin("tar -cf backups.tar backups; scp backups.tar 10.0.0.1:")?;
     machines.run("m1", "tar -xf backups.tar")?;
@@ -229,7 +232,6 @@ pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Re
     }
 
     reader.follow(RUNBOOKS, PREREQUISITES)?;
-    reader.follow(RESTORE, "If the cluster has lost its data")?;
     restore_and_join(reader, machines, &source)?;
 
     check_cluster(machines)?;
@@ -291,14 +293,14 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
 
 pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let before = process_ids(machines);
-    reader.follow_with(SECURITY, REISSUE, &[("-days 365", "-days 1")])?;
+    reader.follow_with(SETUP, CERTIFICATES, &[("-days 365", "-days 1")])?;
     // A certificate for one day is not due yet. Both metrics of the alerts follow the new files.
     await_series(
         machines,
         "etcd_tls_certificate_expiration_timestamp_seconds - time() < 86400 and etcd_tls_certificate_lifetime_seconds == 86400",
     )?;
 
-    reader.follow(SECURITY, REISSUE)?;
+    reader.follow(SETUP, CERTIFICATES)?;
 
     machines.admin(
         "for n in 1 2 3; do
@@ -319,13 +321,13 @@ pub(super) fn rotate_ca(reader: &mut Reader<'_>, machines: &Machines) -> Result 
     let old_client = "for n in 1 2 3; do
         curl -sS --cacert ca.crt --cert old-root.crt --key old-root.key https://10.0.0.$n:2379/version > /dev/null && echo served || echo refused
     done | xargs";
-    for (steps, outcome) in [
-        (&["Trust both CAs", "Install the bundle"][..], "served served served"),
-        (&[REISSUE], "served served served"),
-        (&["Drop the old CA", "Install the bundle"], "refused refused refused"),
+    for (page, steps, outcome) in [
+        (SECURITY, &["Trust both CAs", "Install the bundle"][..], "served served served"),
+        (SETUP, &[CERTIFICATES], "served served served"),
+        (SECURITY, &["Drop the old CA", "Install the bundle"], "refused refused refused"),
     ] {
         for step in steps {
-            reader.follow(SECURITY, step)?;
+            reader.follow(page, step)?;
         }
         check_cluster(machines)?;
         machines.expect(old_client, outcome)?;
