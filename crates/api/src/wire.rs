@@ -143,19 +143,15 @@ impl<'a> Reader<'a> {
 
     fn long_varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0;
-        let mut shift = 0;
-        loop {
-            let (byte, rest) = self.rest.split_first().ok_or(DecodeError::Truncated)?;
-            self.rest = rest;
-            if shift == 63 && *byte > 1 {
-                return Err(DecodeError::Varint);
-            }
-            value |= u64::from(byte & 0x7f) << shift;
-            if *byte < 0x80 {
+        for index in 0..10 {
+            let byte = *self.rest.get(index).ok_or(DecodeError::Truncated)?;
+            value |= u64::from(byte & 0x7f) << (7 * index);
+            if byte < 0x80 && (index < 9 || byte <= 1) {
+                self.rest = &self.rest[index + 1..];
                 return Ok(value);
             }
-            shift += 7;
         }
+        Err(DecodeError::Varint)
     }
 
     #[inline]
@@ -331,6 +327,12 @@ impl Sink for Counter {
 /// Appends a varint.
 #[inline]
 pub fn append_varint(out: &mut Vec<u8>, mut value: u64) {
+    if value >> 56 != 0 {
+        // Nearly all IDs are this long, and each response has two.
+        let head: [u8; 8] = std::array::from_fn(|index| (value >> (7 * index)) as u8 | 0x80);
+        out.extend_from_slice(&head);
+        value >>= 56;
+    }
     while value >= 0x80 {
         out.push((value & 0x7f) as u8 | 0x80);
         value >>= 7;

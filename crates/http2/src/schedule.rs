@@ -38,6 +38,16 @@ impl Scheduler {
         self.long_queue.pop_front().or_else(|| self.short_queue.pop_front())
     }
 
+    /// Whether both queues are empty, which ends a burst.
+    #[inline]
+    pub(crate) fn check_idle(&mut self) -> bool {
+        let is_idle = self.len() == 0;
+        if is_idle {
+            self.short_burst_bytes = 0;
+        }
+        is_idle
+    }
+
     pub(crate) fn on_short_sent(&mut self, bytes: usize) {
         self.short_burst_bytes += bytes;
     }

@@ -387,6 +387,12 @@ impl Streams {
         self.schedule.is_empty()
     }
 
+    /// See [`Scheduler::check_idle`].
+    #[inline]
+    pub(crate) fn check_idle(&mut self) -> bool {
+        self.schedule.check_idle()
+    }
+
     /// Takes the next stream of the schedule.
     pub(crate) fn next_ready(&mut self) -> Option<Slot> {
         loop {

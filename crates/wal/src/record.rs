@@ -137,10 +137,10 @@ impl Encoder {
         let frame_start = self.buf.len();
         self.buf.extend_from_slice(&[0; FRAME_BYTES as usize]);
         let record_start = self.buf.len();
-        put_uint(&mut self.buf, 1, kind as u64);
-        self.buf.push(2 << 3);
-        let crc_start = self.buf.len();
-        self.buf.extend_from_slice(&[0; CRC_VARINT_MAX]);
+        // The field of the kind, and the key of the checksum.
+        let head: [u8; 3 + CRC_VARINT_MAX] = [1 << 3, kind as u8, 2 << 3, 0, 0, 0, 0, 0];
+        self.buf.extend_from_slice(&head);
+        let crc_start = self.buf.len() - CRC_VARINT_MAX;
         let tail_start = self.buf.len();
         // A crc record has no data field; the others have one even if it is empty.
         if kind != RecordType::Crc {
@@ -153,7 +153,7 @@ impl Encoder {
 
         self.crc = crc32c::crc32c_append(self.crc, &self.buf[data_start..]);
         let (crc_bytes, crc_len) = varint32(self.crc);
-        self.buf[crc_start..crc_start + crc_len].copy_from_slice(&crc_bytes[..crc_len]);
+        self.buf[crc_start..tail_start].copy_from_slice(&crc_bytes);
         let excess = CRC_VARINT_MAX - crc_len;
         if excess > 0 {
             self.buf.copy_within(tail_start.., tail_start - excess);
@@ -162,7 +162,10 @@ impl Encoder {
 
         let frame = Frame::for_record((self.buf.len() - record_start) as u64);
         self.buf[frame_start..record_start].copy_from_slice(&frame.encode());
-        self.buf.extend_from_slice(&[0; 8][..frame.padding as usize]);
+        // A copy of a fixed length needs no call.
+        let end = self.buf.len() + frame.padding as usize;
+        self.buf.extend_from_slice(&[0; 8]);
+        self.buf.truncate(end);
     }
 }
 

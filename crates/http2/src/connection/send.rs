@@ -156,7 +156,16 @@ impl<H: Side> Connection<H> {
 
     /// Frames queued data, one quantum per stream in round-robin order, until the output mark is
     /// reached or the connection's window is used up.
+    #[inline]
     pub(super) fn fill_output(&mut self) {
+        // Most responses are framed at once, so this is called several times for nothing.
+        if !self.streams.check_idle() {
+            self.put_scheduled();
+        }
+    }
+
+    #[inline(never)]
+    fn put_scheduled(&mut self) {
         let frame_max = self.data_frame_max();
         while self.send_window.available() > 0 && self.output.remaining() < self.config.output_mark
         {

@@ -52,6 +52,12 @@ const fn varint_len(value: u64) -> usize {
 }
 
 fn put_varint(buf: &mut Vec<u8>, mut value: u64) {
+    if value >> 56 != 0 {
+        // Nearly all member IDs are this long.
+        let head: [u8; 8] = std::array::from_fn(|index| (value >> (7 * index)) as u8 | 0x80);
+        buf.extend_from_slice(&head);
+        value >>= 56;
+    }
     while value >= 0x80 {
         buf.push(value as u8 | 0x80);
         value >>= 7;
