@@ -370,7 +370,7 @@ impl Plan {
     /// one does not change the rest of the plan.
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
-        if seed > 100 && seed % 10 == 7 {
+        if seed % 10 == 7 {
             self.black_hole_mtu = Some(*Rng::new(seed).pick(&[200, 600, 1400]));
         }
         self
