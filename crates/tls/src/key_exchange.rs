@@ -1,4 +1,4 @@
-//! The groups for the key exchange, in Go's order.
+//! The groups for the key exchange, which are those of Go.
 //!
 //! The first are *hybrids* of a curve and ML-KEM, which protect recorded traffic against quantum
 //! computers. They need TLS 1.3. A client sends a key share of the first group. rustls adds one of
@@ -28,15 +28,9 @@ pub(crate) fn groups() -> Vec<Group> {
 // DIFF(etcd): Go also has a FIPS mode that leaves X25519 out.
 fn groups_for_godebug(godebug: &str) -> Vec<Group> {
     let is_on = |name: &str| godebug::value(godebug, name) != Some("0");
-    let mut groups = vec![
-        X25519MLKEM768,
-        SECP256R1MLKEM768,
-        SECP384R1MLKEM1024,
-        X25519,
-        SECP256R1,
-        SECP384R1,
-        &p521::P521,
-    ];
+    let mut groups = vec![X25519MLKEM768, SECP256R1MLKEM768, X25519, SECP256R1, SECP384R1];
+    // rustls takes the last hybrid for a curve, and would send its key share if it came earlier.
+    groups.extend([&p521::P521, SECP384R1MLKEM1024]);
     groups.retain(|group| match group.name() {
         NamedGroup::X25519MLKEM768 => is_on("tlsmlkem"),
         NamedGroup::secp256r1MLKEM768 | NamedGroup::secp384r1MLKEM1024 => {

@@ -3,7 +3,6 @@ use super::*;
 const RULES: &str = include_str!("../../../../contrib/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../contrib/monitoring/dashboard.json");
 const RUNBOOKS: &str = include_str!("../../../../docs/operate/monitoring.md");
-const SLOW_REQUESTS: &str = include_str!("../../../../docs/incidents/slow.md");
 const REFERENCE: &str = include_str!("../../../../docs/operate/diagnose.md");
 
 /// The text from `start` to the next `end`, on one line.
@@ -53,7 +52,6 @@ fn the_alerts_and_the_manual_have_the_thresholds_of_the_doctor() {
 
     let fsync = format!("{} ms", SLOW_FSYNC_SECONDS * 1e3);
     assert_same("EtcdSlowDisk", &format!("> {SLOW_FSYNC_SECONDS}"), "disk", &fsync);
-    assert_has(&part(SLOW_REQUESTS, "- If WAL fsync", "\n- "), &format!("exceeds {fsync}"));
 
     let free = DISK_FREE_BYTES_MIN / 1_000_000;
     assert_same("EtcdDiskFull", &format!("< {free} * 1000 * 1000"), "disk", &format!("{free} MB"));

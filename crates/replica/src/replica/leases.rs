@@ -46,8 +46,8 @@ impl Replica {
         self.leases = Some(Box::new(leases));
     }
 
-    /// Whether a new leader has yet to replace the checkpoints of the terms before. A restart trusts
-    /// only those of its last term, so all voters that stop now would restart the TTLs.
+    /// Whether a new leader has yet to replace the checkpoints of the terms before. A restart
+    /// trusts only those of its last term, so a stop of all voters now would restart the TTLs.
     pub(super) fn awaits_checkpoints(&self) -> bool {
         let succession = self.terms.succession(self.leadership.term, &self.options);
         self.terms.expects_checkpoints() && succession.inherits_from(&self.options.leases.table())

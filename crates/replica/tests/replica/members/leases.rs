@@ -151,7 +151,9 @@ impl Leader {
             },
             Effect::Apply(entries) => self.inputs.push_back(Input::Entries(entries)),
             Effect::LeasesDue(due) => {
-                self.revocation_batches.push(due.expired.len());
+                if !due.expired.is_empty() {
+                    self.revocation_batches.push(due.expired.len());
+                }
                 self.inputs.push_back(Input::LeasesDue(due));
             }
             Effect::LeaseAnswers(responses) => self.answers.extend(responses),
