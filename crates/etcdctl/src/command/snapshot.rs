@@ -11,7 +11,7 @@ use stdio::words::os_str;
 
 use self::freshness::Freshness;
 use super::concurrency::Stop;
-use crate::exit::{ERROR, Exit, INTERRUPTED, to_etcd_error};
+use crate::exit::{BAD_CONNECTION, ERROR, Exit, INTERRUPTED, to_etcd_error};
 use crate::log;
 use crate::log::NAMED_LOGGER;
 use crate::output;
@@ -26,7 +26,12 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let path = session.arg(0);
     let endpoint = only_endpoint(session)?;
-    let client = session.connect(std::slice::from_ref(&endpoint))?;
+    // As in etcd, a failed login counts as a failed download.
+    let client =
+        session.connect(std::slice::from_ref(&endpoint)).map_err(|exit| match exit.code {
+            BAD_CONNECTION => Exit { code: INTERRUPTED, ..exit },
+            _ => exit,
+        })?;
     let client = match session.input.changed("command-timeout") {
         true => client.with_timeout(session.timeout()),
         false => client,
