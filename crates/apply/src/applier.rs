@@ -302,8 +302,7 @@ impl Applier {
                 self.apply_all(&entries, now, out, observer);
             }
             Input::Synced(index) => self.handle_synced(index, out),
-            Input::WalStalled if self.held_batch.is_some() => self.serve_rescues(out),
-            Input::WalStalled => {}
+            Input::WalStalled => self.serve_rescues(out),
             Input::Command { token, command } => self.handle_command(token, command, now, out),
             Input::LeasesDue(due_leases) => self.encode_lease_requests(&due_leases, out),
             Input::Committed(commit) => {
@@ -352,13 +351,16 @@ impl Applier {
         }
     }
 
-    /// Serves the requests that would wait for the commit of a batch that a stalled WAL holds.
+    /// Serves the requests that wait for a commit. Its batch is held for the stalled WAL, or is
+    /// written to what may be the same disk.
     #[cold]
     fn serve_rescues(&mut self, out: &mut Output) {
-        let file = self.backend.reader().snapshot();
-        self.commit_waiters.serve_rescues(&file, &self.conf_state, out);
-        // The open batch has only part of a deletion's revision.
-        if !self.is_deleting() {
+        if self.held_batch.is_some() {
+            let file = self.backend.reader().snapshot();
+            self.commit_waiters.serve_rescues(&file, &self.conf_state, out);
+        }
+        // During a deletion, the open batch has only part of its revision.
+        if !self.is_deleting() && self.pending_install.is_none() {
             for token in self.commit_waiters.take_content_waiters() {
                 let contents = self.backend.contents();
                 let revision = self.store.revision();

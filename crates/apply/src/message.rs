@@ -15,7 +15,7 @@ pub enum Input {
     /// Entries after this index may be missing from the WAL after a crash, so the database file
     /// must not get them yet. It is `u64::MAX` at first, and may fall before further entries.
     Synced(u64),
-    /// The WAL has stalled while a batch is held for it. This is repeated for as long as it lasts.
+    /// The WAL has stalled. This is repeated for as long as it lasts.
     WalStalled,
     /// A request from the RPC layer for this member's state. `token` is returned with the
     /// [`Answer`].
@@ -65,8 +65,8 @@ pub enum Command {
     /// Gets a committed view of the whole backend with everything applied so far. The response is
     /// [`Answer::View`] or [`Answer::DiskFull`].
     View,
-    /// Like [`Command::View`], for a client's snapshot or hash. If a stalled WAL allows no commit,
-    /// the response is [`Answer::Uncommitted`], so that an operator can rescue what the member has.
+    /// Like [`Command::View`], for a client's snapshot or hash. While the WAL stalls, the
+    /// response is [`Answer::Uncommitted`], so that an operator can rescue what the member has.
     Contents,
     /// Rewrites the backend file without free pages. The response is [`Answer::Defragmented`].
     Defragment,

@@ -84,6 +84,16 @@ fn a_client_gets_all_that_was_applied_while_the_wal_stalls() {
 }
 
 #[test]
+fn a_client_does_not_wait_for_a_commit_on_the_disk_of_a_stalled_wal() {
+    let mut member = with_unwritten_put();
+    let mut out = request(&mut member, Command::Contents);
+    member.applier.tick(member.now, &mut out);
+    assert!(out.commit.is_some() && out.answers.is_empty());
+    let out = member.handle(Input::WalStalled);
+    assert!(matches!(out.answers[..], [(1, Answer::Uncommitted { .. })]), "{:?}", out.answers);
+}
+
+#[test]
 fn a_follower_gets_the_file_as_it_is() {
     let mut member = with_unwritten_put();
     let message = raft::Message { term: member.applier.applied().term, ..Default::default() };

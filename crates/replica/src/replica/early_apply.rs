@@ -93,7 +93,7 @@ impl Replica {
     }
 
     pub(super) fn report_stalled_wal(&self, out: &mut Vec<Effect>) {
-        if self.early_apply.awaited.is_some() && self.is_disk_stalled() {
+        if self.is_disk_stalled() {
             out.push(Effect::WalStalled);
         }
     }

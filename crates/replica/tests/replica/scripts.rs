@@ -170,7 +170,6 @@ impl Member {
             Effect::Synced(index) => {
                 let _ = write!(text, "synced {index}");
             }
-            Effect::WalStalled => panic!("no script holds a batch"),
             Effect::Retain(_) => text.push_str("retain"),
             Effect::SaveSnapshot(snapshot) => {
                 let _ = write!(text, "save snapshot {}", snapshot.metadata.index);
@@ -190,7 +189,7 @@ impl Member {
             Effect::ReadDelayed(delay) => {
                 let _ = write!(text, "read delayed: {delay:?}");
             }
-            Effect::Log(_) => return text,
+            Effect::Log(_) | Effect::WalStalled => return text,
         }
         text.push('\n');
         text
