@@ -387,7 +387,7 @@ fn a_follower_whose_disk_has_stalled_does_not_want_to_lead() {
     let writing = step(&mut follower, Event::Peer(append(1, 2, 1)));
     for _ in 0..50 {
         let effects = step(&mut follower, Event::Tick);
-        assert!(effects.is_empty(), "{effects:?}");
+        assert!(matches!(effects[..], [] | [Effect::WalStalled]), "{effects:?}");
     }
     settle(&mut follower, writing);
     let effects = step(&mut follower, Event::Tick);
