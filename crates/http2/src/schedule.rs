@@ -41,7 +41,7 @@ impl Scheduler {
     /// Whether both queues are empty, which ends a burst.
     #[inline]
     pub(crate) fn check_idle(&mut self) -> bool {
-        let is_idle = self.len() == 0;
+        let is_idle = self.short_queue.is_empty() && self.long_queue.is_empty();
         if is_idle {
             self.short_burst_bytes = 0;
         }
