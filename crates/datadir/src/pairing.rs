@@ -430,9 +430,11 @@ impl Database {
     }
 }
 
-/// Whether the last commit may be one of etcd, which removes the checksums and the last request.
+/// Whether the last commit may be one of etcd, which removes the checksums and the last request. A
+/// file without buckets has had no commit, and etcd creates them before it logs an entry.
 pub(crate) fn is_written_by_etcd(file: &ReadTx) -> bool {
-    !file.has_checksums() && LastRequest::of_file(file).is_none()
+    let is_unused = matches!(file.bucket(Bucket::Meta.name()), Ok(None));
+    !is_unused && !file.has_checksums() && LastRequest::of_file(file).is_none()
 }
 
 /// Whether a database, whose last entry has this term, has applied only entries of a bootstrap. A

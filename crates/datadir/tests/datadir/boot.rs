@@ -226,6 +226,41 @@ fn an_interrupted_first_start_is_repeated_only_under_its_ids() {
     assert!(matches!(loaded.boot, Boot::Join));
 }
 
+/// Such a member would otherwise wait for a quorum, only to ask for its peers' releases.
+#[test]
+fn no_step_of_a_first_start_leaves_files_that_count_as_those_of_etcd() {
+    let cluster = Cluster::from_members(9, [member(1), member(2), member(3)]);
+    let add = |member: &Member| {
+        let context = member.to_json().into();
+        let change_type = ConfChangeType::AddNode;
+        entry(member.id, Some(ConfChange { change_type, node_id: member.id, context, id: 0 }))
+    };
+    let entries: Vec<Entry> = cluster.members().map(add).collect();
+    let first_start = |disk: &MemDisk| {
+        let (opened, _) = open(disk, &Start::Ordinary).ok()?;
+        let first_start = FirstStart::found(&cluster, LOCAL);
+        let Loaded { mut backend, mut storage, .. } =
+            opened.begin(first_start, &Start::Ordinary).ok()?;
+        storage.committer.add_checksums(&mut backend, |_| ()).ok()?;
+        let mut writers = storage.into_writers().ok()?;
+        let hard_state = HardState { term: 1, vote: 0, commit: 3 };
+        writers.log.log.save(&hard_state, &entries, true).ok()?;
+        writers.committer.commit(backend.freeze()?).ok()
+    };
+    for after in 0.. {
+        let disk = MemDisk::new();
+        disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
+        let is_complete = first_start(&disk).is_some();
+        let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
+        let prepared = boot::prepare(&files(&crashed), &Start::Ordinary).expect("accepted");
+        let old_cluster = prepared.old_cluster(&Start::Ordinary).expect("read");
+        assert!(old_cluster.is_none(), "after {after} operations");
+        if is_complete {
+            return;
+        }
+    }
+}
+
 fn learner(id: u64) -> Member {
     Member { is_learner: true, ..member(id) }
 }
