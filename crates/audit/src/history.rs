@@ -98,6 +98,8 @@ pub struct History {
     is_from_start: bool,
     /// How many times this process has seen entries that contradict the history.
     rewrites: u32,
+    /// The last [`apply::Input::Synced`].
+    synced: Option<u64>,
 }
 
 /// The persistent part of a history, which is also what other members see.
@@ -178,8 +180,21 @@ impl History {
                 self.reservations.record(entries);
             }
             apply::Input::Install(snapshot) => self.install(snapshot.metadata.entry_id()),
+            apply::Input::Synced(index) => self.synced = Some(*index),
             _ => {}
         }
+    }
+
+    /// This history as it may be stored: without the entries that were applied before their fsync.
+    /// A crash may take those from the WAL, which would then count as rolled back.
+    #[must_use]
+    pub fn up_to_synced(&self) -> Self {
+        let mut history = self.clone();
+        // A term's first entry is applied only after its fsync.
+        if let (Some(span), Some(synced)) = (history.spans.last_mut(), self.synced) {
+            span.last = span.last.min(synced.max(span.first));
+        }
+        history
     }
 
     /// Records the [`History::introduction`] of a member that sends a snapshot, which has the
@@ -613,6 +628,18 @@ mod tests {
         assert!(running.conflicts_with(&restored));
         running.spans.insert(0, restored.spans[0]);
         assert!(restored.admits(&running.introduction()));
+    }
+
+    #[test]
+    fn what_is_stored_is_not_ahead_of_the_wal() {
+        let log = log(&[], 0, &[3, 5]);
+        for (synced, last) in [(7, 7), (10, 10), (u64::MAX, 10)] {
+            let mut history = History::default();
+            history.follow(&apply::Input::Synced(synced));
+            history.record(&log);
+            assert_eq!((history.last_index(), history.up_to_synced().last_index()), (10, last));
+            assert!(history.up_to_synced().has_same_terms(&history));
+        }
     }
 
     #[test]

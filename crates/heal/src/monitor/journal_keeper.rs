@@ -107,7 +107,7 @@ impl<D: Disk> JournalKeeper<D> {
             journal.meta.has_known_origin = false;
         }
         if !journal.meta.history.has_same_terms(history) {
-            journal.meta.history = history.clone();
+            journal.meta.history = history.up_to_synced();
         }
         if uptime > STABLE_AFTER {
             journal.attempts = 0;
