@@ -26,6 +26,10 @@ mod store;
 mod token;
 mod tokens;
 
+// etcdutl needs this crate, which is also a cdylib, and so changes how Cargo compiles `typenum` for
+// LTO. Unless every program depends on it, all crates above bcrypt are compiled twice.
+use crc_fast as _;
+
 pub use auth_state::ROOT;
 pub use change::Answer;
 pub use grant::GrantPlan;

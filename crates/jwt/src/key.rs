@@ -4,7 +4,7 @@ use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self as sig, KeyPair as _, ParsedPublicKey};
-use x509::Certificate;
+use x509::{Certificate, Hash};
 
 use crate::{Method, SignError, TokenError, pem};
 
@@ -80,8 +80,6 @@ enum Family {
 
 impl Method {
     fn family(self) -> Family {
-        // DIFF(etcd): etcd accepts `PS*` signatures with a salt of any length. The standard allows
-        // only one length.
         match self {
             Self::Hs256 => Family::Hmac(hmac::HMAC_SHA256),
             Self::Hs384 => Family::Hmac(hmac::HMAC_SHA384),
@@ -107,6 +105,15 @@ impl Method {
             Self::EdDsa => Family::Ed25519,
         }
     }
+
+    fn pss_hash(self) -> Option<Hash> {
+        match self {
+            Self::Ps256 => Some(Hash::Sha256),
+            Self::Ps384 => Some(Hash::Sha384),
+            Self::Ps512 => Some(Hash::Sha512),
+            _ => None,
+        }
+    }
 }
 
 fn rsa(
@@ -119,7 +126,7 @@ fn rsa(
 /// The keys that sign and verify.
 pub(crate) enum Key {
     Secret(Box<hmac::Key>),
-    Pair { signer: Option<Signer>, verifier: ParsedPublicKey },
+    Pair { signer: Option<Signer>, verifier: ParsedPublicKey, pss_hash: Option<Hash> },
 }
 
 pub(crate) enum Signer {
@@ -185,7 +192,7 @@ impl Key {
             (Some(key), _) | (None, Some(key)) => key,
             (None, None) => return Err(KeyError::Missing),
         };
-        Ok(Self::Pair { signer, verifier })
+        Ok(Self::Pair { signer, verifier, pss_hash: method.pss_hash() })
     }
 
     pub(crate) fn is_verify_only(&self) -> bool {
@@ -201,11 +208,18 @@ impl Key {
     }
 
     pub(crate) fn verify(&self, text: &[u8], signature: &[u8]) -> Result<(), TokenError> {
-        let result = match self {
-            Self::Secret(key) => hmac::verify(key, text, signature),
-            Self::Pair { verifier, .. } => verifier.verify_sig(text, signature),
+        let is_valid = match self {
+            Self::Secret(key) => hmac::verify(key, text, signature).is_ok(),
+            Self::Pair { verifier, pss_hash, .. } => {
+                // Like etcd, accept the salts of other signers, which are often longer than the hash.
+                let has_other_salt = |hash| {
+                    let is_valid = |key: &[u8]| x509::is_pss_signature(key, hash, text, signature);
+                    verifier.as_der().is_ok_and(|key| is_valid(key.as_ref()))
+                };
+                verifier.verify_sig(text, signature).is_ok() || pss_hash.is_some_and(has_other_salt)
+            }
         };
-        result.map_err(|_| TokenError::Signature)
+        if is_valid { Ok(()) } else { Err(TokenError::Signature) }
     }
 }
 

@@ -25,7 +25,6 @@ pub struct Certificate {
     common_name: String,
     organization: Option<String>,
     validity: Validity,
-    key_info: Vec<u8>,
     key: PublicKey,
     pub(crate) extensions: Extensions,
 }
@@ -76,8 +75,7 @@ impl Certificate {
             common_name,
             organization,
             validity: Validity::parse(&signed.validity)?,
-            key_info: signed.key.bytes.to_vec(),
-            key: PublicKey::parse(&signed.key.value)?,
+            key: PublicKey::parse(&signed.key.value, signed.key.bytes)?,
             extensions,
         })
     }
@@ -138,7 +136,7 @@ impl Certificate {
     /// Its key as a `SubjectPublicKeyInfo`, in DER.
     #[must_use]
     pub fn key_info(&self) -> &[u8] {
-        &self.key_info
+        &self.key.der
     }
 
     /// Go's name for the algorithm of its signature, if that uses SHA-1 or MD5.

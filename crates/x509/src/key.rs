@@ -10,20 +10,26 @@ use crate::schema::{
     self, DsaParameters, Oid, RsaPublicKey, SubjectPublicKeyInfo, Value, unsigned,
 };
 use crate::signature::unimplemented;
-use crate::{Algorithm, Error, Hash, MlDsa};
+use crate::{Algorithm, Error, Hash, MlDsa, aws_lc};
 
 /// The minimum accepted RSA key size.
 // DIFF(etcd): Go accepts keys of 1,024 bits.
 pub const RSA_BITS_MIN: usize = 2048;
-/// The largest RSA key, since the cost of a check grows with the size.
-// DIFF(etcd): Go has this limit only for the certificates that the remote peer sends.
+/// The largest RSA key that a peer may send, since the cost of a check grows with the size.
 pub const RSA_BITS_MAX: usize = 8192;
+/// The largest RSA key of a trusted certificate, and the largest that OpenSSL and AWS-LC verify.
+// DIFF(etcd): Go has no such limit.
+const TRUSTED_RSA_BITS_MAX: usize = 16_384;
 /// The bytes of an Ed25519 or X25519 key.
 const CURVE_25519_BYTES: usize = 32;
 
 /// The key of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PublicKey(Kind);
+pub struct PublicKey {
+    kind: Kind,
+    /// Its `SubjectPublicKeyInfo` in DER.
+    pub(crate) der: Vec<u8>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Kind {
@@ -46,6 +52,8 @@ enum Kind {
 /// The curve of an ECDSA key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Curve {
+    /// P-224, which only CAs use, since TLS has no scheme for it.
+    P224,
     /// P-256.
     P256,
     /// P-384.
@@ -55,12 +63,12 @@ pub enum Curve {
 }
 
 impl PublicKey {
-    pub(crate) fn parse(info: &SubjectPublicKeyInfo<'_>) -> Result<Self, Error> {
+    pub(crate) fn parse(info: &SubjectPublicKeyInfo<'_>, der: &[u8]) -> Result<Self, Error> {
         let parameters = info.algorithm.parameters;
         let bytes = info.key.right_aligned();
         let kind = match info.algorithm.id.dotted().as_str() {
             "1.2.840.113549.1.1.1" => parse_rsa(parameters, &bytes)?,
-            "1.2.840.10045.2.1" => parse_ecdsa(parameters, bytes)?,
+            "1.2.840.10045.2.1" => parse_ecdsa(parameters, bytes, der)?,
             "1.2.840.10040.4.1" => parse_dsa(parameters, &bytes)?,
             "1.3.101.112" if parameters.is_some() => {
                 return Err(Error::malformed("Ed25519 key encoded with illegal parameters"));
@@ -74,37 +82,37 @@ impl PublicKey {
                 None => Kind::Other,
             },
         };
-        Ok(Self(kind))
+        Ok(Self { kind, der: der.to_vec() })
     }
 
     /// The size of an RSA key.
     #[must_use]
     pub fn rsa_bits(&self) -> Option<usize> {
-        let Kind::Rsa { modulus, .. } = &self.0 else { return None };
+        let Kind::Rsa { modulus, .. } = &self.kind else { return None };
         Some(modulus.len() * 8 - modulus.first()?.leading_zeros() as usize)
     }
 
     /// The curve of an ECDSA key.
     #[must_use]
     pub fn curve(&self) -> Option<Curve> {
-        if let Kind::Ecdsa { curve, .. } = self.0 { Some(curve) } else { None }
+        if let Kind::Ecdsa { curve, .. } = self.kind { Some(curve) } else { None }
     }
 
     /// Whether it is an ML-DSA key, which only TLS 1.3 can use.
     #[must_use]
     pub fn is_ml_dsa(&self) -> bool {
-        matches!(self.0, Kind::MlDsa(..))
+        matches!(self.kind, Kind::MlDsa(..))
     }
 
     /// Whether its algorithm is known. If not, Go skips the certificate in the search for an
     /// issuer.
     pub(crate) fn is_known(&self) -> bool {
-        self.0 != Kind::Other
+        self.kind != Kind::Other
     }
 
     /// Whether a handshake can be signed with such a key.
     pub(crate) fn can_sign_handshake(&self) -> bool {
-        !matches!(self.0, Kind::Dsa | Kind::Other)
+        !matches!(self.kind, Kind::Dsa | Kind::Other)
     }
 
     /// Checks that `signature` was made for `message` with this key.
@@ -121,21 +129,31 @@ impl PublicKey {
             let verified = UnparsedPublicKey::new(algorithm, key).verify(message, signature);
             verified.map_err(|_| Error::WrongSignature(text))
         };
-        match (&self.0, algorithm) {
-            (Kind::Rsa { .. }, _) if self.rsa_bits() > Some(RSA_BITS_MAX) => {
-                Err(Error::Invalid(format!("RSA keys may have at most {RSA_BITS_MAX} bits")))
-            }
+        let check_rare = |text| {
+            let key = aws_lc::Key::parse(&self.der);
+            let is_valid = key.is_some_and(|key| key.verifies(algorithm, message, signature));
+            if is_valid { Ok(()) } else { Err(Error::WrongSignature(text)) }
+        };
+        match (&self.kind, algorithm) {
+            (Kind::Rsa { .. }, _) if self.rsa_bits() > Some(TRUSTED_RSA_BITS_MAX) => Err(
+                Error::Invalid(format!("RSA keys may have at most {TRUSTED_RSA_BITS_MAX} bits")),
+            ),
             (Kind::Rsa { modulus, exponent }, Algorithm::RsaPkcs1(_) | Algorithm::RsaPss(_)) => {
                 let exponent = i32::try_from(*exponent)
                     .map_err(|_| Error::WrongSignature("crypto/rsa: public exponent too large"))?
                     .to_be_bytes();
+                if self.rsa_bits() > Some(RSA_BITS_MAX) {
+                    return check_rare("crypto/rsa: verification error");
+                }
                 let zeros = exponent.iter().take_while(|byte| **byte == 0).count();
                 let key = RsaPublicKeyComponents { n: &modulus[..], e: &exponent[zeros..] };
                 key.verify(rsa(algorithm), message, signature)
                     .map_err(|_| Error::WrongSignature("crypto/rsa: verification error"))
             }
             (Kind::Ecdsa { curve, point }, Algorithm::Ecdsa(hash)) => {
-                check(ecdsa(*curve, hash), point, "x509: ECDSA verification failure")
+                let text = "x509: ECDSA verification failure";
+                ecdsa(*curve, hash)
+                    .map_or_else(|| check_rare(text), |ecdsa| check(ecdsa, point, text))
             }
             // DIFF(etcd): aws-lc rejects keys that are not in their canonical form.
             (Kind::Ed25519(key), Algorithm::Ed25519) => {
@@ -164,7 +182,7 @@ fn parse_rsa(parameters: Option<Value<'_>>, bytes: &[u8]) -> Result<Kind, Error>
     Ok(Kind::Rsa { modulus: modulus.to_vec(), exponent: key.exponent })
 }
 
-fn parse_ecdsa(parameters: Option<Value<'_>>, point: Vec<u8>) -> Result<Kind, Error> {
+fn parse_ecdsa(parameters: Option<Value<'_>>, point: Vec<u8>, der: &[u8]) -> Result<Kind, Error> {
     /// The prefix byte of an uncompressed point.
     const UNCOMPRESSED: u8 = 4;
     let name = parameters.and_then(|parameters| parameters.0.decode_as::<Oid<'_>>().ok());
@@ -173,13 +191,14 @@ fn parse_ecdsa(parameters: Option<Value<'_>>, point: Vec<u8>) -> Result<Kind, Er
         "1.2.840.10045.3.1.7" => Curve::P256,
         "1.3.132.0.34" => Curve::P384,
         "1.3.132.0.35" => Curve::P521,
-        // DIFF(etcd): Go accepts CAs with such keys, although not servers and clients.
-        "1.3.132.0.33" => return Err(Error::malformed("unsupported elliptic curve P-224")),
+        "1.3.132.0.33" => Curve::P224,
         _ => return Err(Error::malformed("unsupported elliptic curve")),
     };
-    if point.first() != Some(&UNCOMPRESSED)
-        || ParsedPublicKey::new(ecdsa(curve, Hash::Sha256), &point).is_err()
-    {
+    let is_on_curve = match ecdsa(curve, Hash::Sha256) {
+        Some(ecdsa) => ParsedPublicKey::new(ecdsa, &point).is_ok(),
+        None => aws_lc::Key::parse(der).is_some(),
+    };
+    if point.first() != Some(&UNCOMPRESSED) || !is_on_curve {
         return Err(Error::malformed("invalid ECDSA public key"));
     }
     Ok(Kind::Ecdsa { curve, point })
@@ -229,8 +248,9 @@ fn rsa(algorithm: Algorithm) -> &'static RsaParameters {
     }
 }
 
-fn ecdsa(curve: Curve, hash: Hash) -> &'static dyn VerificationAlgorithm {
-    match (curve, hash) {
+fn ecdsa(curve: Curve, hash: Hash) -> Option<&'static dyn VerificationAlgorithm> {
+    Some(match (curve, hash) {
+        (Curve::P224, _) => return None,
         (Curve::P256, Hash::Sha256) => &lc::ECDSA_P256_SHA256_ASN1,
         (Curve::P256, Hash::Sha384) => &lc::ECDSA_P256_SHA384_ASN1,
         (Curve::P256, Hash::Sha512) => &lc::ECDSA_P256_SHA512_ASN1,
@@ -240,7 +260,7 @@ fn ecdsa(curve: Curve, hash: Hash) -> &'static dyn VerificationAlgorithm {
         (Curve::P521, Hash::Sha256) => &lc::ECDSA_P521_SHA256_ASN1,
         (Curve::P521, Hash::Sha384) => &lc::ECDSA_P521_SHA384_ASN1,
         (Curve::P521, Hash::Sha512) => &lc::ECDSA_P521_SHA512_ASN1,
-    }
+    })
 }
 
 fn ml_dsa(set: MlDsa) -> &'static dyn VerificationAlgorithm {

@@ -12,6 +12,7 @@
 //!
 //! `tests/x509/go.rs` compares all of this with Go on generated chains.
 
+mod aws_lc;
 mod certificate;
 mod chain;
 mod constraints;
@@ -28,6 +29,7 @@ mod schema;
 mod signature;
 mod validity;
 
+pub use aws_lc::is_pss_signature;
 pub use certificate::Certificate;
 pub use chain::{CERTIFICATES_MAX, Role};
 pub use error::Error;

@@ -230,9 +230,9 @@ fn check_mentions(krate: &str, source: &Source, report: &mut impl FnMut(usize, S
             report(*line, format!("{path}: name what you import"));
         }
         // Any crate can switch the lint `unsafe_code` off. Tests may count allocations, and
-        // `testkit` has their allocator.
-        if path == "unsafe" && !matches!(krate, "platform" | "bolt" | "testkit") {
-            report(*line, "unsafe belongs into platform, bolt and testkit only".to_owned());
+        // `testkit` has their allocator. `x509` calls AWS-LC.
+        if path == "unsafe" && !matches!(krate, "platform" | "bolt" | "x509" | "testkit") {
+            report(*line, "unsafe belongs into platform, bolt, x509 and testkit only".to_owned());
         }
         if !is_deterministic {
             continue;
@@ -378,7 +378,7 @@ mod tests {
         assert_eq!(check("server", "use a::*;"), "a.rs:1: a::*: name what you import\n");
         assert_eq!(
             check("server", "unsafe { f() }"),
-            "a.rs:1: unsafe belongs into platform, bolt and testkit only\n"
+            "a.rs:1: unsafe belongs into platform, bolt, x509 and testkit only\n"
         );
         let long = "x;\n".repeat(1001);
         assert_eq!(check("server", &long), "a.rs:1: 1001 lines of code; 1000 is the most\n");

@@ -88,11 +88,6 @@ func parseSent(chain [][]byte) ([]*x509.Certificate, error) {
 }
 
 func hasWeakKey(c *x509.Certificate) bool {
-	switch key := c.PublicKey.(type) {
-	case *rsa.PublicKey:
-		return key.N.BitLen() < 2048
-	case *ecdsa.PublicKey:
-		return key.Params().BitSize == 224
-	}
-	return false
+	key, ok := c.PublicKey.(*rsa.PublicKey)
+	return ok && key.N.BitLen() < 2048
 }

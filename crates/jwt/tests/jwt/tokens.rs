@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::hmac;
 use aws_lc_rs::rsa::KeySize;
+use aws_lc_rs::signature::RsaPssSaltLength as Salt;
 use aws_lc_rs::signature::{self as sig, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use jwt::{Claims, Jwt, KeyError, Method, SignError, TokenError};
@@ -50,6 +51,36 @@ fn pair(method: Method) -> (Vec<Vec<u8>>, Vec<u8>) {
     let forms =
         vec![pem("PRIVATE KEY", pair.to_pkcs8v1().expect("good").as_ref()), sec1, after_parameters];
     (forms, pem("PUBLIC KEY", pair.public_key().as_der().expect("good").as_ref()))
+}
+
+#[test]
+fn a_pss_signature_may_have_any_salt() {
+    let pair = RsaKeyPair::generate(KeySize::Rsa2048).expect("good");
+    let public = pem("PUBLIC KEY", pair.public_key().as_der().expect("good").as_ref());
+    let methods = [
+        (Method::Ps256, &sig::RSA_PSS_SHA256),
+        (Method::Ps384, &sig::RSA_PSS_SHA384),
+        (Method::Ps512, &sig::RSA_PSS_SHA512),
+    ];
+    for (method, encoding) in methods {
+        let jwt = Jwt::new(method, None, Some(&public)).expect("an RSA key");
+        let header = BASE64URL_NOPAD.encode(format!(r#"{{"alg":"{method}"}}"#).as_bytes());
+        let claims = BASE64URL_NOPAD.encode(br#"{"username":"alice","revision":7,"exp":2000}"#);
+        let text = format!("{header}.{claims}");
+        let verify = |encoding: &sig::RsaSignatureEncoding, signed: &str| {
+            let mut signature = [0; 256];
+            let random = aws_lc_rs::rand::SystemRandom::new();
+            pair.sign(encoding, &random, signed.as_bytes(), &mut signature).expect("signed");
+            let token = format!("{text}.{}", BASE64URL_NOPAD.encode(&signature));
+            jwt.verify(token.as_bytes(), now()).map(drop)
+        };
+        for salt in [Salt::Custom(0), Salt::Custom(20), Salt::Digest, Salt::Max] {
+            let encoding = encoding.copy_with_pss_salt_length(salt);
+            assert_eq!(verify(&encoding, &text), Ok(()), "{method} {salt:?}");
+            assert_eq!(verify(&encoding, &claims), Err(TokenError::Signature));
+        }
+        assert_eq!(verify(&sig::RSA_PKCS1_SHA256, &text), Err(TokenError::Signature));
+    }
 }
 
 #[test]

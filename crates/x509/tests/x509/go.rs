@@ -29,20 +29,8 @@ struct Difference {
     applies: fn(&Case, &str) -> bool,
 }
 
-const DIFFERENCES: [Difference; 7] = [
-    Difference {
-        entry: "curve P-224",
-        share_max: 150,
-        applies: |_, error| error.ends_with("P-224"),
-    },
+const DIFFERENCES: [Difference; 5] = [
     Difference { entry: "RSA key below 2,048 bits", share_max: 150, applies: |case, _| case.weak },
-    Difference {
-        entry: "RSA key above 8,192 bits",
-        share_max: 75,
-        applies: |case, _| {
-            certificates(&case.roots).any(|certificate| certificate.key().rsa_bits() > Some(8192))
-        },
-    },
     Difference {
         entry: "Ed25519 key of small order",
         share_max: 35,
