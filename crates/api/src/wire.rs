@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
     ///
     /// If the bytes are not valid; Go's decoder rejects the same ones. The reader must not be used
     /// after an error.
-    #[inline]
+    #[inline(always)]
     pub fn next_field(&mut self) -> Result<Option<Field<'a>>, DecodeError> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -326,7 +326,12 @@ impl Sink for Counter {
 
 /// Appends a varint.
 #[inline]
-pub fn append_varint(out: &mut Vec<u8>, mut value: u64) {
+pub fn append_varint(out: &mut Vec<u8>, value: u64) {
+    if value < 0x80 { out.push(value as u8) } else { append_long_varint(out, value) }
+}
+
+#[inline(never)]
+fn append_long_varint(out: &mut Vec<u8>, mut value: u64) {
     if value >> 56 != 0 {
         // Nearly all IDs are this long, and each response has two.
         let head: [u8; 8] = std::array::from_fn(|index| (value >> (7 * index)) as u8 | 0x80);
