@@ -3,6 +3,7 @@
 //! The server and the simulator both write through a [`DiskWriter`]. They decide only when it runs,
 //! and what to make of its [`DiskProgress`].
 
+use std::mem::{replace, take};
 use std::path::PathBuf;
 
 use datadir::{LogStep, LogWriter, Persist};
@@ -19,10 +20,30 @@ use crate::{Purged, Retention};
 pub enum DiskInput {
     /// Append to the WAL.
     Persist(Persist),
-    /// Save a snapshot file, record it, and release the files before it.
+    /// Record a local snapshot whose file is saved, and release the files before it.
+    RecordSnapshot(Snapshot),
+    /// The same for one whose file has yet to be saved, because the disk was full.
     SaveSnapshot(Snapshot),
     /// Purge with this retention from now on.
     Retain(Retention),
+}
+
+impl DiskInput {
+    /// Saves the file of a local snapshot, and returns the input that must follow. This takes two
+    /// fsyncs, so it runs beside the writer. The disk must not wait for space.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn save_file(
+        files: &Snapshotter<impl Disk>,
+        snapshot: Snapshot,
+    ) -> Result<Self, DiskError> {
+        match files.save(&snapshot) {
+            Ok(()) => Ok(Self::RecordSnapshot(snapshot)),
+            Err(error) if error.is_disk_full() => Ok(Self::SaveSnapshot(snapshot)),
+            Err(error) => Err(failed("failed to save snapshot")(error)),
+        }
+    }
 }
 
 /// Which files a purge keeps.
@@ -66,13 +87,11 @@ pub enum DiskProgress<'a> {
         /// The bytes that were written to the WAL.
         bytes: u64,
     },
-    /// The saving of a local snapshot begins.
-    SnapshotBegins,
-    /// The disk is too full for its file. Each batch and each purge tries again, and until then the
-    /// WAL keeps the entries that it covers.
+    /// The disk is too full for the file of a local snapshot. Each batch and each purge tries
+    /// again, and until then the WAL keeps the entries that it covers.
     SnapshotPostponed(wal::Error),
-    /// Its file is saved.
-    SnapshotFileSaved,
+    /// A local snapshot is about to be recorded.
+    SnapshotRecordBegins,
     /// The snapshot at this index is recorded, and the files before it are released.
     SnapshotSaved(u64),
     /// The retention has changed, so a purge should follow soon.
@@ -105,11 +124,13 @@ pub struct DiskWriter<D: Disk, L: Disk> {
     options: PurgeOptions,
     /// A local snapshot that could not be saved for lack of disk space.
     postponed_snapshot: Option<Snapshot>,
+    /// The index of the leader's last snapshot, which can overtake the file of a local one.
+    received_index: u64,
     retention: Retention,
 }
 
 impl<D: Disk, L: Disk> DiskWriter<D, L> {
-    /// `local_snapshotter` saves the member's own snapshots. Its disk must not wait for space,
+    /// `local_snapshotter` saves postponed snapshots. Its disk must not wait for space,
     /// which would hold up appends to a preallocated segment.
     pub fn new(
         files: LogWriter<D>,
@@ -117,7 +138,14 @@ impl<D: Disk, L: Disk> DiskWriter<D, L> {
         options: PurgeOptions,
     ) -> Self {
         let retention = Retention::default();
-        Self { files, local_snapshotter, options, postponed_snapshot: None, retention }
+        Self {
+            files,
+            local_snapshotter,
+            options,
+            postponed_snapshot: None,
+            received_index: 0,
+            retention,
+        }
     }
 
     /// See [`wal::Wal::snapshot_index`].
@@ -140,7 +168,8 @@ impl<D: Disk, L: Disk> DiskWriter<D, L> {
         !self.retention.is_empty()
     }
 
-    /// Writes a batch. Consecutive appends are merged, and share their fsync.
+    /// Writes a batch. Consecutive appends are merged, and share their fsync with each other and
+    /// with the record of a local snapshot.
     ///
     /// # Errors
     /// If the disk fails.
@@ -155,24 +184,28 @@ impl<D: Disk, L: Disk> DiskWriter<D, L> {
             deferred.map_err(failed("failed to remove the prepared log segment"))?;
         }
         let mut merged = Persist::default();
+        let mut local = None;
         for input in batch {
             match input {
                 DiskInput::Persist(persist) => {
                     if let Some(unmergeable) = merged.merge(persist) {
-                        self.append(std::mem::replace(&mut merged, unmergeable), report)?;
+                        self.append(replace(&mut merged, unmergeable), local.take(), report)?;
                     }
                 }
-                DiskInput::SaveSnapshot(snapshot) => {
-                    self.append(std::mem::take(&mut merged), report)?;
-                    self.save_snapshot(snapshot, report)?;
+                DiskInput::RecordSnapshot(snapshot) => {
+                    self.postponed_snapshot = None;
+                    if let earlier @ Some(_) = local.replace(snapshot) {
+                        self.append(take(&mut merged), earlier, report)?;
+                    }
                 }
+                DiskInput::SaveSnapshot(snapshot) => self.postponed_snapshot = Some(snapshot),
                 DiskInput::Retain(retention) => {
                     self.retention = retention;
                     report(DiskProgress::RetentionChanged);
                 }
             }
         }
-        self.append(merged, report)?;
+        self.append(merged, local, report)?;
         self.finish_batch(report)?;
         if preallocation == Preallocation::Ahead {
             let prepared = self.files.log.prepare_next();
@@ -218,58 +251,60 @@ impl<D: Disk, L: Disk> DiskWriter<D, L> {
         self.files.log.close().map_err(failed("failed to close the log"))
     }
 
+    /// Appends, and then records the `local` snapshot. Its file must be saved, because a record
+    /// without a file could not be opened.
     fn append(
         &mut self,
-        persist: Persist,
+        mut persist: Persist,
+        local: Option<Snapshot>,
         report: &mut impl FnMut(DiskProgress<'_>),
     ) -> Result<(), DiskError> {
-        if persist.snapshot.is_some() {
-            // The leader's snapshot is newer.
-            self.postponed_snapshot = None;
+        if let Some(received) = &persist.snapshot {
+            self.received_index = received.metadata.index;
         }
+        let local = local.filter(|local| self.is_current(local));
+        let is_synced = persist.must_sync || local.is_some();
+        persist.must_sync &= local.is_none() || persist.snapshot.is_some();
         let bytes_before = self.files.log.bytes_written();
         for step in persist.steps() {
             report(DiskProgress::StepBegins(step));
             self.files.perform(step).map_err(failed("failed to save hard state and entries"))?;
             report(DiskProgress::StepDone(step));
         }
-        report(DiskProgress::Persisted {
-            responses: persist.responses,
-            is_synced: persist.must_sync,
-            bytes: self.files.log.bytes_written() - bytes_before,
-        });
+        if let Some(snapshot) = &local {
+            report(DiskProgress::SnapshotRecordBegins);
+            let recorded = self.files.log.save_snapshot(&SnapshotRecord::from(snapshot));
+            recorded.map_err(failed("failed to record snapshot"))?;
+        }
+        let bytes = self.files.log.bytes_written() - bytes_before;
+        report(DiskProgress::Persisted { responses: persist.responses, is_synced, bytes });
+        if let Some(snapshot) = local {
+            self.release(snapshot.metadata.index, report);
+        }
         Ok(())
     }
 
+    fn is_current(&self, local: &Snapshot) -> bool {
+        local.metadata.index > self.received_index
+    }
+
     fn finish_batch(&mut self, report: &mut impl FnMut(DiskProgress<'_>)) -> Result<(), DiskError> {
-        if let Some(snapshot) = self.postponed_snapshot.take() {
-            self.save_snapshot(snapshot, report)?;
+        if let Some(snapshot) = self.postponed_snapshot.take().filter(|it| self.is_current(it)) {
+            match self.local_snapshotter.save(&snapshot) {
+                Ok(()) => self.append(Persist::default(), Some(snapshot), report)?,
+                Err(error) if error.is_disk_full() => {
+                    self.postponed_snapshot = Some(snapshot);
+                    report(DiskProgress::SnapshotPostponed(error));
+                }
+                Err(error) => return Err(failed("failed to save snapshot")(error)),
+            }
         }
         report(DiskProgress::BatchWritten(self.purge_limit()));
         Ok(())
     }
 
-    /// Saves the file first and then its record, because a record without a file could not be
-    /// opened.
-    fn save_snapshot(
-        &mut self,
-        snapshot: Snapshot,
-        report: &mut impl FnMut(DiskProgress<'_>),
-    ) -> Result<(), DiskError> {
-        report(DiskProgress::SnapshotBegins);
-        match self.local_snapshotter.save(&snapshot) {
-            Err(error) if error.is_disk_full() => {
-                self.postponed_snapshot = Some(snapshot);
-                report(DiskProgress::SnapshotPostponed(error));
-                return Ok(());
-            }
-            saved => saved.map_err(failed("failed to save snapshot"))?,
-        }
-        self.postponed_snapshot = None;
-        report(DiskProgress::SnapshotFileSaved);
-        let index = snapshot.metadata.index;
-        let recorded = self.files.log.save_snapshot(&SnapshotRecord::from(&snapshot));
-        recorded.map_err(failed("failed to record snapshot"))?;
+    /// Releases the files before the local snapshot at `index`.
+    fn release(&mut self, index: u64, report: &mut impl FnMut(DiskProgress<'_>)) {
         self.files.log.release(index);
         // The member's database has passed the earlier ones that it has received, so Raft has
         // ignored them, or will.
@@ -279,7 +314,6 @@ impl<D: Disk, L: Disk> DiskWriter<D, L> {
             report(DiskProgress::RemovalFailed(error));
         }
         report(DiskProgress::SnapshotSaved(index));
-        Ok(())
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod peers;
 pub(crate) mod publisher;
 pub(crate) mod reclaim;
 pub(crate) mod scrub;
+pub(crate) mod snapshot_files;
 #[cfg(test)]
 mod test_state;
 pub(crate) mod trace_export;
@@ -49,6 +50,7 @@ pub(crate) struct Threads {
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
     pub(crate) client_io: Vec<JoinHandle<()>>,
     pub(crate) consensus: ConsensusHandle,
+    pub(crate) snapshot_files: JoinHandle<()>,
     pub(crate) disk: JoinHandle<()>,
     pub(crate) disk_guard: DiskGuard,
     pub(crate) to_apply: SyncSender<::apply::Input>,
@@ -95,6 +97,7 @@ impl Threads {
         }
         self.client_io.into_iter().for_each(join);
         self.consensus.stop();
+        join(self.snapshot_files);
         join(self.disk);
         let _ = self.to_apply.send(::apply::Input::Stop);
         drop(self.to_apply);

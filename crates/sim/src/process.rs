@@ -195,6 +195,8 @@ pub struct Process {
     append_streams: BTreeMap<u64, AppendStream>,
     events: VecDeque<Event>,
     disk_queue: VecDeque<DiskInput>,
+    /// The local snapshots whose files are yet to be saved. Later appends overtake them.
+    unsaved_snapshots: VecDeque<raft::Snapshot>,
     /// Reads of the WAL, with the follower's ID. The server has another thread for them.
     log_reads: Vec<(u64, wal::Lookup)>,
     inputs: VecDeque<Input>,
@@ -226,7 +228,7 @@ impl Process {
             }
             Stage::Scans => !self.deferred_scans.is_empty(),
             Stage::Disk => {
-                (!self.disk_queue.is_empty() || !self.log_reads.is_empty())
+                (self.disk_queue.len() + self.unsaved_snapshots.len() + self.log_reads.len() > 0)
                     && !self.is_waiting(stage)
             }
             Stage::Apply => !self.inputs.is_empty(),

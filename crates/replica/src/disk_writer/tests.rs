@@ -64,3 +64,38 @@ fn a_local_snapshot_waits_for_space_without_holding_up_appends() {
     writer.purge(&disk, None, &mut |_| ()).expect("purged");
     assert_eq!(writer.snapshot_index(), 5);
 }
+
+#[test]
+fn a_local_snapshot_shares_the_fsync_of_the_appends_around_it() {
+    let run = |has_snapshot: bool| {
+        let disk = MemDisk::new();
+        let mut writer = writer(&disk);
+        write(&mut writer, [commit(4, None)]);
+        let record = DiskInput::save_file(writer.snapshotter(), snapshot(4)).expect("saved");
+        let batch = [Some(commit(5, None)), has_snapshot.then_some(record), Some(commit(6, None))];
+        let before = disk.operations();
+        let mut at_response = 0;
+        let report = &mut |progress: DiskProgress<'_>| {
+            if let DiskProgress::Persisted { .. } = progress {
+                at_response = disk.operations() - before;
+            }
+        };
+        writer.write(batch.into_iter().flatten(), Preallocation::Ahead, report).expect("written");
+        (at_response, writer.snapshot_index())
+    };
+    // One write and one fsync precede the responses.
+    assert_eq!([run(false), run(true)], [(2, 0), (2, 4)]);
+}
+
+#[test]
+fn a_local_snapshot_that_one_of_the_leader_has_overtaken_is_not_recorded() {
+    for late in [DiskInput::RecordSnapshot, DiskInput::SaveSnapshot] {
+        let mut writer = writer(&MemDisk::new());
+        let batch = [commit(5, None), commit(9, Some(snapshot(9))), late(snapshot(5))];
+        let report = &mut |progress: DiskProgress<'_>| {
+            assert!(!matches!(progress, DiskProgress::SnapshotRecordBegins));
+        };
+        writer.write(batch, Preallocation::Ahead, report).expect("written");
+        assert_eq!(writer.snapshot_index(), 9);
+    }
+}

@@ -78,18 +78,28 @@ impl Components {
         disk_guard.configure(&applier);
         let Writers { to_commit, commit, to_disk, disk } =
             disks.start_writers(shared, &applier, committer, writer, wal_dir.clone())?;
+        let (to_snapshots, snapshot_files) =
+            threads::snapshot_files::start(shared, to_disk.clone())?;
         let scrub = threads::scrub::start(shared, &peers.requests)?;
         let outputs =
             Outputs { commit: to_commit, peers: peers.clone(), disk_guard: disk_guard.clone() };
         let apply = threads::apply::start(shared, inputs, applier, publisher, outputs, watchers)?;
-        let consensus =
-            threads::consensus::start(shared, events, replica, to_disk, wal_dir, &peers)
-                // Apply holds a sender of its own queue, so it does not end by itself.
-                .inspect_err(|_| drop(shared.apply.send(apply::Input::Stop)))?;
+        let consensus = threads::consensus::start(
+            shared,
+            events,
+            replica,
+            to_disk,
+            to_snapshots,
+            wal_dir,
+            &peers,
+        )
+        // Apply holds a sender of its own queue, so it does not end by itself.
+        .inspect_err(|_| drop(shared.apply.send(apply::Input::Stop)))?;
         let threads = Threads {
             inboxes: Arc::clone(&shared.inboxes),
             client_io: Vec::new(),
             consensus,
+            snapshot_files,
             disk,
             disk_guard,
             to_apply: shared.apply.clone(),

@@ -88,12 +88,13 @@ impl ConsensusHandle {
 }
 
 /// Starts the task. `events` is its queue, `disk` that of the disk thread, which writes to
-/// `wal_dir`.
+/// `wal_dir`, and `snapshots` that of the thread that saves their files.
 pub(crate) fn start(
     shared: &Shared<'_>,
     events: tokio::sync::mpsc::Receiver<Event>,
     replica: Replica,
     disk: Sender<DiskInput>,
+    snapshots: Sender<raft::Snapshot>,
     wal_dir: PathBuf,
     peers: &Peers,
 ) -> Result<ConsensusHandle, LaunchError> {
@@ -108,6 +109,7 @@ pub(crate) fn start(
         outgoing_messages: Vec::new(),
         applied: Arc::clone(&shared.applied),
         disk,
+        snapshots,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
         link_prober: LinkProber::new(shared.consensus.clone(), &shared.metrics),
         witnesses: Witnesses::new(shared, peers),
@@ -152,6 +154,7 @@ struct Consensus<C> {
     outgoing_messages: Vec<raft::Message>,
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
+    snapshots: Sender<raft::Snapshot>,
     log_reader: LogReader,
     link_prober: LinkProber,
     witnesses: Witnesses,
@@ -442,7 +445,7 @@ impl<C: Clock> Consensus<C> {
             Effect::ReadLog { follower, lookup } => self.log_reader.read(follower, lookup),
             Effect::SaveSnapshot(snapshot) => {
                 self.flush_pending_appends();
-                drop(self.disk.send(DiskInput::SaveSnapshot(snapshot)));
+                drop(self.snapshots.send(snapshot));
             }
             Effect::Retain(retention) => drop(self.disk.send(DiskInput::Retain(retention))),
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),

@@ -48,8 +48,8 @@ pub(crate) fn start<D: Disk>(
     guard: DiskGuard,
 ) -> Result<(Sender<DiskInput>, JoinHandle<()>), LaunchError> {
     let (queue, inputs) = mpsc::channel();
-    let unguarded = MeteredDisk::new(SystemDisk::default(), disk.layer().clone());
-    let local_snapshotter = Snapshotter::new(unguarded, &shared.config.files().snap_dir());
+    let local_snapshotter =
+        Snapshotter::new(SystemDisk::default(), &shared.config.files().snap_dir());
     let options = PurgeOptions {
         wal_dir: wal_dir.clone(),
         segment_bytes: SEGMENT_BYTES,
@@ -60,7 +60,6 @@ pub(crate) fn start<D: Disk>(
         meter: disk.layer().meter(),
         guard,
         purge_at: shared.clock.monotonic() + PURGE_INTERVAL,
-        snapshot_started_at: Duration::ZERO,
         clock: shared.clock,
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
@@ -82,7 +81,7 @@ pub(crate) fn start<D: Disk>(
 }
 
 struct DiskThread<D: Disk, C> {
-    writer: DiskWriter<D, MeteredDisk<SystemDisk, OsClock>>,
+    writer: DiskWriter<D, SystemDisk>,
     /// The disk on which old segments are removed.
     disk: Layered<D, Reclaimer>,
     wal_dir: PathBuf,
@@ -153,7 +152,6 @@ struct Reporter<C> {
     meter: Meter,
     guard: DiskGuard,
     purge_at: Duration,
-    snapshot_started_at: Duration,
     clock: C,
     consensus: tokio::sync::mpsc::Sender<Event>,
     consensus_task: SharedTask,
@@ -186,23 +184,15 @@ impl<C: Clock> Reporter<C> {
                     self.notify_consensus(Event::Persisted(responses));
                 }
             }
-            DiskProgress::SnapshotBegins => {
-                self.snapshot_started_at = self.clock.monotonic();
-                self.meter.take();
-            }
             DiskProgress::SnapshotPostponed(err) => {
                 if !self.guard.is_enabled() && !self.guard.purge_excess() {
                     fail("failed to save snapshot", &err);
                 }
             }
-            DiskProgress::SnapshotFileSaved => {
-                self.observe_snapshot_file();
+            DiskProgress::SnapshotRecordBegins => {
                 failpoint!(raftBeforeWALSaveSnaphot);
             }
             DiskProgress::SnapshotSaved(index) => {
-                self.meter.take();
-                let took = self.clock.monotonic() - self.snapshot_started_at;
-                self.metrics.debugging_snap_save_total_duration_seconds.observe(took.as_secs_f64());
                 info!("snapshot-index" = index, "saved snapshot to disk");
             }
             DiskProgress::RetentionChanged => {
@@ -238,14 +228,6 @@ impl<C: Clock> Reporter<C> {
                 "slow fdatasync"
             );
         }
-    }
-
-    fn observe_snapshot_file(&mut self) {
-        let took = self.clock.monotonic() - self.snapshot_started_at;
-        let io_time = self.meter.take();
-        let marshalling = took.saturating_sub(io_time.writes + io_time.syncs).as_secs_f64();
-        self.metrics.debugging_snap_save_marshalling_duration_seconds.observe(marshalling);
-        self.metrics.snap_fsync_duration_seconds.observe(io_time.syncs.as_secs_f64());
     }
 }
 

@@ -250,6 +250,7 @@ impl Process {
             append_streams: BTreeMap::new(),
             events: VecDeque::new(),
             disk_queue: VecDeque::new(),
+            unsaved_snapshots: VecDeque::new(),
             log_reads: Vec::new(),
             inputs: VecDeque::new(),
             intake: apply::ApplyQueue::default(),

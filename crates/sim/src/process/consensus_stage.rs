@@ -72,7 +72,7 @@ impl Process {
             Effect::SaveSnapshot(snapshot) => {
                 self.unpersisted_entries
                     .flush(|batch| self.disk_queue.push_back(DiskInput::Persist(batch)));
-                self.disk_queue.push_back(DiskInput::SaveSnapshot(snapshot));
+                self.unsaved_snapshots.push_back(snapshot);
             }
             Effect::Retain(retention) => self.disk_queue.push_back(DiskInput::Retain(retention)),
             Effect::ReadLog { follower, lookup } => {

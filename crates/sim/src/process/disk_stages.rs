@@ -93,7 +93,9 @@ impl Process {
     pub(crate) fn queued_writes(&self) -> impl Iterator<Item = &Persist> {
         self.disk_queue.iter().filter_map(|input| match input {
             DiskInput::Persist(persist) => Some(persist),
-            DiskInput::SaveSnapshot(_) | DiskInput::Retain(_) => None,
+            DiskInput::RecordSnapshot(_) | DiskInput::SaveSnapshot(_) | DiskInput::Retain(_) => {
+                None
+            }
         })
     }
 
@@ -175,6 +177,10 @@ impl Process {
         self.take_results(results)?;
         if let Some(index) = saved_snapshot {
             self.check_released(index, observer);
+        }
+        if let Some(snapshot) = self.unsaved_snapshots.pop_front() {
+            let input = DiskInput::save_file(&files_on(self.disk.clone()).snapshotter(), snapshot);
+            self.disk_queue.push_back(input.map_err(disk_error)?);
         }
         Ok(())
     }

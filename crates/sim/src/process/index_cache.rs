@@ -25,7 +25,7 @@ impl Process {
         while self.has_work(Stage::Disk) {
             self.run_writer(Stage::Disk, self.disk_queue.len(), now, observer)?;
         }
-        if !self.disk_queue.is_empty() {
+        if !self.disk_queue.is_empty() || !self.unsaved_snapshots.is_empty() {
             // The WAL waits for disk space until the supervisor kills the process.
             return Ok(());
         }
