@@ -75,7 +75,7 @@ struct ConnectionHolder {
 
 impl ConnectionHolder {
     /// Starts the child. With the protocol `tls`, its connections start a handshake and stall.
-    /// Otherwise they begin as HTTP/2 does.
+    /// Otherwise they begin as HTTP/2 does, and count as open once the server has responded.
     fn start(protocol: &str, address: &str, count: usize) -> Self {
         let binary = std::env::current_exe().expect("this test");
         let mut command = Command::new(binary);
@@ -107,7 +107,11 @@ fn a_part_of_the_crowd() {
         let count = count.parse().expect("a number");
         let connections = match protocol {
             "tls" => open_connections_sending(&PARTIAL_CLIENT_HELLO, address, count),
-            _ => open_connections(address, count),
+            _ => {
+                let mut connections = open_connections(address, count);
+                assert!(connections.iter_mut().all(|socket| is_served(socket, PATIENCE)));
+                connections
+            }
         };
         eprintln!("{} connections", connections.len());
         std::io::stdout().write_all(b"gathered\n").expect("written");
@@ -142,9 +146,6 @@ fn twenty_thousand_connections() {
         .map(|_| ConnectionHolder::start("http2", &server.address, (served - 10) / 2))
         .collect();
     holders.iter_mut().for_each(ConnectionHolder::wait);
-    eventually("the server to accept the crowd", || {
-        usage(server.pid()).descriptors >= before.descriptors + served - 11
-    });
     let grown_mib = (usage(server.pid()).memory_mib - before.memory_mib) as usize;
     eprintln!("{served} connections: +{grown_mib} MiB");
     assert!(
