@@ -1,7 +1,7 @@
 //! A new cluster for one run, which leaves no process and no data behind.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use client::{Client, Config, Tls};
@@ -54,6 +54,24 @@ impl MeasuredCluster {
         // Until the cluster has its version, some writes take another round trip.
         let version = format!("{}.0", api::API_VERSION);
         cluster.processes.servers().try_for_each(|server| server.wait_version(&version))?;
+        Ok((cluster, network))
+    }
+
+    /// Starts a member without TLS for each of these programs, and a network between them unless
+    /// the round trip is 0.
+    pub(crate) fn of_binaries(
+        side: &Side,
+        work: &Path,
+        binaries: Vec<PathBuf>,
+        round_trip_ms: u64,
+    ) -> Result<(Self, Option<UniformNetwork>)> {
+        let mut cluster = Self::new(side, new_members(side, work, binaries.len()), &[]);
+        for (node, binary) in cluster.processes.nodes.iter_mut().zip(binaries) {
+            node.plan.binary = binary;
+        }
+        let network = (round_trip_ms > 0).then(|| UniformNetwork::before(&mut cluster.processes));
+        let network = network.transpose()?.inspect(|network| network.set(round_trip_ms, None));
+        cluster.launch()?;
         Ok((cluster, network))
     }
 

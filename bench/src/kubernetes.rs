@@ -175,7 +175,7 @@ pub(crate) fn drive(
         let (mut lags, verified) = plane.verify().await;
         let mut writes: Vec<_> =
             responses.iter().filter_map(|response| response.write_took).collect();
-        let [write_p50_ms, write_p99_ms, ..] = percentiles(&mut writes);
+        let [write_p50_ms, write_p99_ms, write_p999_ms, _] = percentiles(&mut writes);
         let mut gets: Vec<_> = responses.iter().filter_map(|response| response.get_took).collect();
         let [get_p50_ms, get_p99_ms, ..] = percentiles(&mut gets);
         let [_, lag_p99_ms, ..] = percentiles(&mut lags);
@@ -194,6 +194,7 @@ pub(crate) fn drive(
             row("database size", "MB", database / 1e6),
             row("p50 write latency", "ms", write_p50_ms),
             row("p99 write latency", "ms", write_p99_ms),
+            row("p99.9 write latency", "ms", write_p999_ms),
             row("p50 get latency", "ms", get_p50_ms),
             row("p99 get latency", "ms", get_p99_ms),
             row("p99 watch lag", "ms", lag_p99_ms),

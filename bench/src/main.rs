@@ -6,7 +6,7 @@
 //! many keys, and the times of a first start and of a restart after SIGKILL. `tls` adds mTLS and
 //! RBAC, and `proxy` compares the gRPC proxies. The [`SCENARIOS`] have clients of their own: the
 //! load of a Kubernetes cluster, long lists, noisy neighbours, failing leaders, overload, a large
-//! database, many leases, high-latency links, each thread's load and a member's resource usage.
+//! database, many leases, high-latency links, slow disks, each thread's load and a member's resource usage.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -15,6 +15,7 @@ mod chart;
 mod cluster;
 mod counters;
 mod device;
+mod disks;
 mod failures;
 mod filled;
 mod keys;
@@ -82,7 +83,7 @@ with --only threads or sizing, which run only our server and take --kubernetes, 
   --gigabytes N  store at most so many whole gigabytes, without changing the rates (0.3, all)
 with --only sizing, which takes --rounds (1) and --seconds (125), too:
   --endpoints URL,...  use this empty cluster, with $ETCDCTL_CACERT, $ETCDCTL_CERT and $ETCDCTL_KEY
---only links takes --rounds (3), and --seconds (15) for each load";
+--only links or disks takes --rounds (3), and --seconds (15, 12) for each load";
 const NEEDS_PGO: &str =
     "the benchmark pgo needs --pgo PATH, a server from `cargo xtask dist --pgo`";
 
@@ -97,7 +98,7 @@ const LONG_RUNS: [(&str, LongRun); 3] =
 type Scenario = fn(&Setup, &mut Outcome) -> rounds::Result<Vec<Row>>;
 
 /// These, too, run only if they are named.
-const SCENARIOS: [(&str, Scenario); 14] = [
+const SCENARIOS: [(&str, Scenario); 15] = [
     ("kubernetes", kubernetes::run),
     ("pgo", kubernetes::run),
     ("stalls", stalls::run),
@@ -110,6 +111,7 @@ const SCENARIOS: [(&str, Scenario); 14] = [
     ("large", large::run),
     ("leases", leases::run),
     ("links", links::run),
+    ("disks", disks::run),
     ("threads", threads::run),
     ("sizing", sizing::run),
 ];
@@ -368,6 +370,7 @@ fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> 
     let seconds = match name {
         "overload" | "leases" => 300,
         "links" => 15,
+        "disks" => 12,
         "sizing" => 125,
         _ => 45,
     };
