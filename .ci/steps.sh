@@ -27,7 +27,7 @@ readonly PART_TESTS=("${CHECKS[@]}" build tests tests-threads)
 readonly PART_TIMED=(release cost robustness suite integration twins)
 readonly PART_KUBERNETES=(chart kubeadm kube dist)
 readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} chains)
-readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
+readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual manual-upgrade peers runner raft-scripts)
 readonly PART_KNOBS=(knobs-{answers,faults,suite})
 readonly PART_COMPILERS=(lint clippy doc portable client-features api fuzz libraries)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-restores sim-twice sim-quiet crash sim-known-bugs keep)
@@ -289,12 +289,21 @@ step_peers() { "$debug/peers"; }
 
 step manual short "the commands of the manual's pages" --needs build --totals 'manual: ' \
     --waits --ignores "$BACKGROUND $(other_tests tests/manual)"
-step_manual() {
+step_manual() { run_manual; }
+
+step manual-upgrade medium 'the production setup, upgraded from the last release' --needs build --totals 'manual: ' \
+    --waits --ignores "$BACKGROUND $(other_tests tests/manual)"
+step_manual_upgrade() {
+    keep_in_cache conformance/bin/quorate
+    run_manual --upgrade --step production
+}
+
+run_manual() {
     install_for_tests
     from_debian curl
     from_debian jq
     from_debian adduser
-    "$debug/manual" --ours "$debug/etcd"
+    "$debug/manual" --ours "$debug/etcd" "$@"
 }
 
 install_helm() { from_conda kubernetes-helm 4.2.0 || true; }
@@ -405,12 +414,7 @@ step known-bugs medium 'clusters with etcd members find the known bugs' --needs 
 step_known_bugs() { cargo xtask known-bugs etcd twins; }
 
 step release medium 'the release build' --always --busy
-step_release() {
-    cargo build --locked --release --workspace --bin={etcd,etcdctl,raftexample,cost}
-    # etcdutl depends on a crate that is also a cdylib, which changes how cargo compiles shared dependencies for LTO. After
-    # a joint build, the suites would compile each of the other binaries again.
-    cargo build --locked --release --workspace --bin etcdutl
-}
+step_release() { cargo build --locked --release --workspace --bin={etcd,etcdctl,etcdutl,raftexample,cost}; }
 
 step cost short 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: ' \
     --ignores "$DOCUMENTS $(other_tests tests/cost)"

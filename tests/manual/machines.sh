@@ -4,6 +4,7 @@
 #
 #   machines.sh connect NAME=ADDRESS...   makes the network
 #   machines.sh create NAME PROGRAM...    gives a machine a new disk with these programs; one that runs is killed first
+#   machines.sh programs NAME PROGRAM...  replaces these programs of a machine; processes keep the old ones
 #   machines.sh move NAME ADDRESS         gives a machine another address
 #   machines.sh install NAME              does what installing the Debian package does
 #   machines.sh put NAME MODE FROM TO     copies a file to a machine
@@ -54,6 +55,15 @@ put() {
     as_root "$1" install -D -m "$2" /dev/stdin "$4" < <(cat "$3")
 }
 
+programs() {
+    local file target
+    for file in "${@:2}"; do
+        target=$MACHINES/$1/root/usr/bin/${file##*/}
+        if ! mountpoint --quiet "$target"; then put "$1" 755 /dev/null "/usr/bin/${file##*/}"; fi
+        mount --bind -o ro "$file" "$target"
+    done
+}
+
 create() {
     local name=$1 disk=$MACHINES/$1 root=$MACHINES/$1/root file
     if mountpoint --quiet "$disk"; then
@@ -74,10 +84,7 @@ create() {
     install -d "$HOMES/$name/.etc-default"
     mount --bind "$HOMES/$name/.etc-default" "$root/etc/default"
 
-    for file in "${@:2}"; do
-        put "$name" 755 /dev/null "/usr/bin/${file##*/}"
-        mount --bind -o ro "$file" "$root/usr/bin/${file##*/}"
-    done
+    programs "$@"
     for file in "$here"/stand-ins/*.sh; do
         put "$name" 755 "$file" "/opt/stand-ins/$(basename "$file" .sh)"
     done
@@ -107,7 +114,7 @@ run() {
 }
 
 case $1 in
-    connect | move | create | put | crash | run) "$@" ;;
+    connect | move | create | programs | put | crash | run) "$@" ;;
     install) install_package "$2" ;;
     *) echo "machines.sh: unknown command: $1" >&2; exit 2 ;;
 esac

@@ -19,7 +19,7 @@ wait_for_writes() { eventually has_written $(($(wc -l <acknowledged) + 25)); }
 is_ready() { [[ $(status "$(client_url "$1")/readyz?include=redundancy") == 200 ]]; }
 
 for commit in "${releases[@]}"; do
-    released=$official/quorate/$commit
+    released=$official/quorate/$commit/etcd
     "$released" --version
     for number in 1 2 3; do member "$number" "$released" "${flags[@]}"; done
     up 1 2 3

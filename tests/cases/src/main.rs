@@ -124,7 +124,8 @@ impl CaseRunner {
                     tools.release("3.6.18")?;
                 }
                 if cases.iter().any(|case| case.has_name("upgrade")) {
-                    tools.our_releases()?;
+                    tools::our_releases()
+                        .try_for_each(|commit| tools.our_release(commit).map(drop))?;
                 }
                 tools.programs().to_owned()
             }

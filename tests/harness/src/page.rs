@@ -70,9 +70,10 @@ impl Page {
             let block = &mut self.blocks[index];
             let location = format!("{}:{}", self.path, block.line);
             let change = |text: String, (from, to): &(&str, &str)| text.replace(from, to);
-            let commands = substitutions.iter().fold(block.text.clone(), change);
+            let [commands, shown] = [&block.text, &block.output]
+                .map(|text| substitutions.iter().fold(text.clone(), change));
             let output = run(&commands).map_err(|reason| format!("{location}: {reason}"))?;
-            if let Some(line) = missing_line(&block.output, &output) {
+            if let Some(line) = missing_line(&shown, &output) {
                 return Err(format!("{location}: the page shows {line:?}, but got:\n{output}"));
             }
             actual += &output;

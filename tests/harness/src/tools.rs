@@ -16,6 +16,11 @@ pub const LAST_RELEASE: &str = "3.6.18";
 /// The Go module of etcd's own tests.
 const TESTS: &str = "go.etcd.io/etcd/tests/v3";
 
+/// The commits of quorate's releases, oldest first.
+pub fn our_releases() -> impl DoubleEndedIterator<Item = &'static str> {
+    include_str!("../../../.ci/releases.txt").lines()
+}
+
 /// The paths of everything that the parts run.
 #[derive(Debug, Clone)]
 pub struct Tools {
@@ -81,25 +86,24 @@ impl Tools {
         self.build_release(LAST_RELEASE, "etcd36-gofail", &["-tags=gofail"])
     }
 
-    /// Builds the servers of the releases in `.ci/releases.txt` from git's history. They go into
-    /// the directory `quorate` below that of the other binaries, and have the names of their
-    /// commits.
-    pub fn our_releases(&self) -> Result<(), String> {
+    /// Builds the programs of one of [`our_releases`] from git's history, and returns their
+    /// directory, `quorate/COMMIT` below that of the other binaries.
+    pub fn our_release(&self, commit: &str) -> Result<PathBuf, String> {
         let script = r#"set -eo pipefail
-            programs=$1 scratch=$2
-            for commit in $(<.ci/releases.txt); do
-                if [[ -x $programs/$commit ]]; then continue; fi
-                echo "conformance: building the release $commit" >&2
-                rm -rf "$scratch" && mkdir -p "$scratch" "$programs"
-                git archive "$commit" | tar --extract --directory "$scratch"
-                (cd "$scratch" && GIT_SHA=$commit cargo build --locked --bin etcd --target-dir target)
-                mv "$scratch/target/debug/etcd" "$programs/$commit"
-            done
+            commit=$1 programs=$2 scratch=$3
+            if [[ -x $programs/etcdutl ]]; then exit; fi
+            echo "conformance: building the release $commit" >&2
+            rm -rf "$scratch" "$programs" && mkdir -p "$scratch" "$programs"
+            git archive "$commit" | tar --extract --directory "$scratch"
+            (cd "$scratch" && GIT_SHA=$commit cargo build --locked --target-dir target)
+            mv "$scratch"/target/debug/{etcd,etcdctl,etcdutl} "$programs"
             rm -rf "$scratch""#;
+        let programs = self.bin.join("quorate").join(commit);
+        let _lock = crate::lock(&self.work.join("released"))?;
         let mut build = Command::new("bash");
-        build.current_dir(crate::root()).args(["-c", script, "bash"]);
-        build.arg(self.bin.join("quorate")).arg(self.work.join("released"));
-        process::succeed(&mut build, Duration::from_secs(3600)).map(drop)
+        build.current_dir(crate::root()).args(["-c", script, "bash", commit]);
+        build.arg(&programs).arg(self.work.join("released"));
+        process::succeed(&mut build, Duration::from_secs(3600)).map(|_| programs)
     }
 
     /// Whether the 3.5.1 binaries are installed, which needs Python.

@@ -51,12 +51,14 @@ pub(crate) fn run_isolated(args: &[&Path]) -> Result<bool> {
 pub(crate) struct Machines {
     /// The programs that each machine has in `/usr/bin`.
     binaries: Vec<PathBuf>,
+    /// The programs of the release from which the production cluster is upgraded, if any.
+    released: Vec<PathBuf>,
 }
 
 impl Machines {
-    pub(crate) fn create(binaries: &[PathBuf]) -> Result<Self> {
+    pub(crate) fn create(binaries: &[PathBuf], released: Vec<PathBuf>) -> Result<Self> {
         manage("connect", NETWORK)?;
-        let machines = Self { binaries: binaries.to_vec() };
+        let machines = Self { binaries: binaries.to_vec(), released };
         for name in MEMBERS.into_iter().chain([WORKSTATION]) {
             machines.recreate(name)?;
         }
@@ -65,8 +67,18 @@ impl Machines {
 
     /// Puts a new machine in the place of one, at the same address.
     pub(crate) fn recreate(&self, name: &str) -> Result {
-        let binaries = self.binaries.iter().map(PathBuf::as_path);
-        manage("create", [Path::new(name)].into_iter().chain(binaries)).map(drop)
+        manage_programs("create", name, &self.binaries)
+    }
+
+    /// Gives a machine the programs of the earlier release.
+    pub(crate) fn downgrade(&self, name: &str) -> Result {
+        manage_programs("programs", name, &self.released)
+    }
+
+    /// Does what `apt install` of a newer package does.
+    pub(crate) fn upgrade(&self, name: &str) -> Result {
+        manage_programs("programs", name, &self.binaries)?;
+        self.run(name, "sudo systemctl try-restart etcd etcd-backup").map(drop)
     }
 
     /// Moves a machine to another address in the same network.
@@ -126,6 +138,11 @@ impl Machines {
 
 pub(crate) fn contains(output: &str, expected: &str) -> Result {
     if output.contains(expected) { Ok(()) } else { Err(format!("no {expected:?} in:\n{output}")) }
+}
+
+fn manage_programs(verb: &str, name: &str, programs: &[PathBuf]) -> Result {
+    manage(verb, [Path::new(name)].into_iter().chain(programs.iter().map(PathBuf::as_path)))
+        .map(drop)
 }
 
 fn manage(verb: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<String> {

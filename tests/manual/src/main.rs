@@ -27,8 +27,9 @@ use reader::Reader;
 
 type Result<T = ()> = std::result::Result<T, String>;
 
-const USAGE: &str = "usage: cargo xtask manual [--ours PATH] [--step TEXT]...
+const USAGE: &str = "usage: cargo xtask manual [--ours PATH] [--upgrade] [--step TEXT]...
 
+--upgrade sets up the cluster for production with the last release, which it builds first.
 --step runs only the steps whose names have one of these texts. Name those that they need, too.";
 /// The pages in `docs` whose shell blocks must all be run, or marked. Each group is one case.
 const PAGES: [&[&str]; 9] = [
@@ -63,6 +64,7 @@ struct Options {
     quorate: Option<PathBuf>,
     /// A step runs if its name contains one of these texts. If the list is empty, all steps run.
     steps: Vec<String>,
+    upgrade: bool,
 }
 
 fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error> {
@@ -70,6 +72,7 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
     while let Some(arg) = args.next()? {
         match arg {
             Long("ours") => options.quorate = Some(args.value()?.into()),
+            Long("upgrade") => options.upgrade = true,
             Long("step") => options.steps.push(args.value()?.string()?),
             _ => return Err(arg.unexpected()),
         }
@@ -77,11 +80,12 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
     Ok(options)
 }
 
-fn run(Options { quorate, steps }: Options) -> Result<bool> {
+fn run(Options { quorate, steps, upgrade }: Options) -> Result<bool> {
     let has_explicit_binary = quorate.is_some();
     let etcd = our_binary(quorate)?;
     let etcdctl = our_tool("etcdctl", &etcd, has_explicit_binary)?;
     let etcdutl = our_tool("etcdutl", &etcd, has_explicit_binary)?;
+    let released = if upgrade { last_release()? } else { Vec::new() };
     let mut outcome = Outcome::default();
     match prepare() {
         Err(reason) => outcome.skipped.push(format!("the manual: {reason}")),
@@ -91,12 +95,14 @@ fn run(Options { quorate, steps }: Options) -> Result<bool> {
                 etcd_35()?;
             }
             let mut args = vec![Path::new("--ours"), &etcd];
+            args.extend(upgrade.then_some(Path::new("--upgrade")));
             args.extend(steps.iter().flat_map(|text| ["--step", text].map(Path::new)));
             return machines::run_isolated(&args);
         }
         Ok(Programs { prometheus, promtool }) => {
             outcome.case("each alert fires in promtool", prometheus::test_rules(&promtool));
-            follow_pages(&[etcd, etcdctl, etcdutl, prometheus], &steps, &mut outcome)?;
+            let machines = Machines::create(&[etcd, etcdctl, etcdutl, prometheus], released)?;
+            follow_pages(&machines, &steps, &mut outcome)?;
         }
     }
     outcome.print_skipped();
@@ -118,17 +124,23 @@ fn etcd_35() -> Result<PathBuf> {
     harness::tools::folders()?.release("3.5.37")
 }
 
+/// Builds the programs of quorate's last release, and returns their paths.
+fn last_release() -> Result<Vec<PathBuf>> {
+    let commit = harness::tools::our_releases().next_back().ok_or("there is no release")?;
+    let dir = harness::tools::folders()?.our_release(commit)?;
+    Ok(["etcd", "etcdctl", "etcdutl"].map(|name| dir.join(name)).into())
+}
+
 fn is_chosen(steps: &[String], name: &str) -> bool {
     steps.is_empty() || steps.iter().any(|text| name.contains(text))
 }
 
 /// Runs the scenario. Each step continues from the one before, so the first failure ends it.
-fn follow_pages(binaries: &[PathBuf], steps: &[String], outcome: &mut Outcome) -> Result {
-    let machines = Machines::create(binaries)?;
-    let mut reader = Reader::open(&PAGES.concat(), &machines)?;
+fn follow_pages(machines: &Machines, steps: &[String], outcome: &mut Outcome) -> Result {
+    let mut reader = Reader::open(&PAGES.concat(), machines)?;
     for (name, step) in scenario::STEPS.into_iter().filter(|(name, _)| is_chosen(steps, name)) {
         let started_at = Instant::now();
-        let result = reader.open_shell().and_then(|()| step(&mut reader, &machines));
+        let result = reader.open_shell().and_then(|()| step(&mut reader, machines));
         println!("{:5.1} s {name}", started_at.elapsed().as_secs_f64());
         let has_failed = result.is_err();
         outcome.case(

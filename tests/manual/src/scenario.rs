@@ -17,7 +17,7 @@ type Step = fn(&mut Reader<'_>, &Machines) -> Result;
 pub(crate) const ETCD_35: &str = "a new cluster of etcd 3.5";
 
 /// Each step begins in a new shell, with the cluster that the one before has left.
-pub(crate) const STEPS: [(&str, Step); 33] = [
+pub(crate) const STEPS: [(&str, Step); 36] = [
     ("back up, break and restore one member", backup::run),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
@@ -46,11 +46,14 @@ pub(crate) const STEPS: [(&str, Step); 33] = [
     ("replace the members, and go back", migration::migrate_and_roll_back),
     ("close the way back", migration::finalize_migration),
     ("a cluster for production", production::set_up),
-    ("its backup process is killed", production::lose_the_backup_process),
+    ("a backup process of production is killed", production::lose_the_backup_process),
     ("renew the certificates for production", production::renew),
+    ("upgrade production", production::upgrade),
     ("restore the cluster for production", production::restore),
+    ("restore production again", production::restore_again),
     ("production loses its quorum", production::lose_quorum),
     ("a new machine for production", production::replace_machine),
+    ("all addresses of production change", production::change_all_addresses),
 ];
 
 const SETUP: &str = "start/cluster.md";
