@@ -164,23 +164,35 @@ impl World {
         (0..self.nodes.len()).find(|node| self.is_tied_learner(*node))
     }
 
-    /// Removes a learner, as the log of a member that waits for its slot advises. It starts again
-    /// without data once that member has joined.
-    fn make_room(&mut self, learner: usize) {
-        let id = self.nodes[learner].id();
-        self.kill(learner);
-        self.wipe_disk(learner);
-        self.nodes[learner].is_restart_disabled = true;
-        let deadline = self.now + HEALING_TIMEOUT;
-        self.run_until_condition(deadline, "elect a leader", |world| world.leader().is_some());
-        if let Some(leader) = self.leader() {
-            self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
+    /// Removes a learner, as the log of a member that waits for its slot advises, and each other
+    /// one that takes the slot first. They start again without data once that member has joined.
+    fn make_room(&mut self, first: usize) {
+        let mut removed = Vec::new();
+        let mut next = Some(first);
+        while let Some(learner) = next {
+            removed.push(learner);
+            let id = self.nodes[learner].id();
+            self.kill(learner);
+            self.wipe_disk(learner);
+            self.nodes[learner].is_restart_disabled = true;
+            let deadline = self.now + HEALING_TIMEOUT;
+            self.run_until_condition(deadline, "elect a leader", |world| world.leader().is_some());
+            if let Some(leader) = self.leader() {
+                self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
+            }
+            let other = |world: &Self| {
+                world.tied_learner_in_the_way().filter(|node| !removed.contains(node))
+            };
+            self.run_until_condition(deadline, "replace", |world| {
+                let is_back = |node| removed.contains(&node) || world.is_voter(node);
+                (0..world.plan.members).all(is_back) || other(world).is_some()
+            });
+            next = other(self);
         }
-        self.run_until_condition(deadline, "replace", |world| {
-            (0..world.plan.members).all(|node| node == learner || world.is_voter(node))
-        });
-        self.nodes[learner].is_restart_disabled = false;
-        self.after(0, Action::Boot(learner));
+        for learner in removed {
+            self.nodes[learner].is_restart_disabled = false;
+            self.after(0, Action::Boot(learner));
+        }
     }
 
     /// Whether a node must end as a member. The addition of any other may have been lost.
