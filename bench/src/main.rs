@@ -6,7 +6,8 @@
 //! many keys, and the times of a first start and of a restart after SIGKILL. `tls` adds mTLS and
 //! RBAC, and `proxy` compares the gRPC proxies. The [`SCENARIOS`] have clients of their own: the
 //! load of a Kubernetes cluster, long lists, noisy neighbours, failing leaders, overload, a large
-//! database, many leases, high-latency links, slow disks, each thread's load and a member's resource usage.
+//! database, many leases, high-latency links, slow disks, each thread's load and a member's
+//! resource usage.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 

@@ -211,7 +211,7 @@ impl Key {
         let is_valid = match self {
             Self::Secret(key) => hmac::verify(key, text, signature).is_ok(),
             Self::Pair { verifier, pss_hash, .. } => {
-                // Like etcd, accept the salts of other signers, which are often longer than the hash.
+                // Like etcd, accept other signers' salts, which are often longer than the hash.
                 let has_other_salt = |hash| {
                     let is_valid = |key: &[u8]| x509::is_pss_signature(key, hash, text, signature);
                     verifier.as_der().is_ok_and(|key| is_valid(key.as_ref()))

@@ -47,7 +47,9 @@ impl Key {
                 Hash::Sha384 => sys::EVP_sha384(),
                 Hash::Sha512 => sys::EVP_sha512(),
             };
-            let (context, key, engine) = (sys::EVP_MD_CTX_new(), self.0.as_ptr(), ptr::null_mut());
+            let context = sys::EVP_MD_CTX_new();
+            let key = self.0.as_ptr();
+            let engine = ptr::null_mut();
             let mut options = ptr::null_mut();
             let is_valid = !context.is_null()
                 && sys::EVP_DigestVerifyInit(context, &raw mut options, digest, engine, key) == 1

@@ -59,6 +59,7 @@ pub(crate) const DETERMINISTIC: &[&str] = &[
 const DETERMINISTIC_MAY_USE: &[&str] = &[
     "bcrypt",
     "bytes",
+    "crc-fast",
     "crc32c",
     "flate2",
     "prost",

@@ -23,7 +23,8 @@ pub(crate) fn start(
     to_disk: Sender<DiskInput>,
 ) -> Result<(Sender<Snapshot>, JoinHandle<()>), LaunchError> {
     let (queue, snapshots) = mpsc::channel();
-    let (clock, metrics) = (shared.clock, Arc::clone(&shared.metrics));
+    let clock = shared.clock;
+    let metrics = Arc::clone(&shared.metrics);
     let disk = MeteredDisk::new(SystemDisk::default(), Metered::new(clock));
     let mut meter = disk.layer().meter();
     let snapshotter = Snapshotter::new(disk, &shared.config.files().snap_dir());
@@ -32,7 +33,8 @@ pub(crate) fn start(
             let started_at = clock.monotonic();
             let input = DiskInput::save_file(&snapshotter, snapshot)
                 .unwrap_or_else(|error| fatal(error.context, &error.source));
-            let (took, io_time) = (clock.monotonic() - started_at, meter.take());
+            let took = clock.monotonic() - started_at;
+            let io_time = meter.take();
             let marshalling = took.saturating_sub(io_time.writes + io_time.syncs).as_secs_f64();
             metrics.debugging_snap_save_total_duration_seconds.observe(took.as_secs_f64());
             metrics.debugging_snap_save_marshalling_duration_seconds.observe(marshalling);
